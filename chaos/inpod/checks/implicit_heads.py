@@ -46,7 +46,7 @@ class Mirror(socketserver.StreamRequestHandler):
                 self.rfile.read()
                 return
             more = [*MANY, CHALLENGE] if " /many " in body else []
-            self.wfile.write("\r\n".join(["HTTP/1.1 200 OK", *more, "connection: close", f"content-length: {len(body)}", "", body]).encode())
+            self.wfile.write("\r\n".join(["HTTP/1.1 200 OK", "x-MIRROR: 1", *more, "connection: close", f"content-length: {len(body)}", "", body]).encode())
 
 
 class MirrorServer(socketserver.ThreadingTCPServer):
@@ -103,6 +103,17 @@ class Caller:
 
     def must_pass_only(self, kept: list[str]) -> None:
         self.run.equal("lost or extra headers", sorted({*self.get("/public", *ALL_HEADERS).received} ^ {"host: api", *kept}), [])
+        # Alone, most of the headers can take the short path.
+        passed = [line for line in ALL_HEADERS if line.capitalize() in self.get("/public", line.capitalize()).received]
+        self.run.equal("the headers that pass alone", passed, kept)
+
+    def must_keep_lines(self) -> None:
+        """Only the short path keeps the order of these lines."""
+        lines = ["X-Step: 1", "x-Forwarded-FOR: 198.51.100.7", "x-step: 2"]
+        response = self.get("/public", *lines)
+        self.run.equal("the lines at the pod", response.received, ["host: api", *lines])
+        names = [line.partition(":")[0] for line in response.headers if not line.lower().startswith("x-meshgate-")]
+        self.run.equal("the names at the client", names, ["x-MIRROR", "content-length", "Connection"])
 
     def must_not_reach_admin(self) -> None:
         self.run.equal("the status of /public", self.get("/public").status, 200)
@@ -122,6 +133,7 @@ def implicit_heads(run: Run) -> None:
     for pod in (run.pods["vault/near"], run.pods["vault/far"]):
         with mirroring(run, pod):
             caller.must_keep_targets()
+            caller.must_keep_lines()
             caller.must_pass_only(CONNECTION + OTHER_PROXY + OWN)
             run.equal("a host that is no name", caller.get("/", host="shop%2Fapi:http").received, ["host: shop%2Fapi:http"])
             run.equal("lost among many request headers", len({*MANY} - {*caller.get("/", *MANY).received}), 0)
@@ -219,7 +231,8 @@ def call_from_stale_node(run: Run) -> None:
             caller.await_status("/admin", 403)
             caller.must_not_reach_admin()
             run.equal("the status of a path that an informed sender would normalize", caller.get("/./public").status, 403)
-            received = caller.get("/public", *OTHER_PROXY).received
+            requests = [OTHER_PROXY, *([line] for line in OTHER_PROXY)]
+            received = [line for lines in requests for line in caller.get("/public", *lines).received]
             run.equal("headers that an informed sender would remove", sorted({*received} & {*OTHER_PROXY}), [])
             for forged in ("x-forwarded-user: ann", "x-forwarded-proto: https"):
                 name, value = forged.split(": ")

@@ -2,6 +2,7 @@
 //!
 //! - A request that is indexed is also accepted as a map. It ends at the same byte, is routed by the same host, path and
 //!   query, and gives the pod the same target, fields and body.
+//! - On an implicit route, a request also keeps the case of its names, whatever its policies read.
 //! - An HTTP/2 request that is indexed is accepted by the sanitizer too, and gives the pod the same target and fields.
 //! - A response that is taken as bytes gives the client the same status, fields and body, and leaves the pod's
 //!   connection as reusable.
@@ -14,9 +15,10 @@ use std::net::Ipv4Addr;
 
 use bytes::{Bytes, BytesMut};
 use http::header::{CONNECTION, CONTENT_LENGTH};
-use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
-use meshgate_core::sanitize;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, Version};
+use meshgate_core::sanitize::{self, Inspection};
 use meshgate_core::snapshot::InspectedRequest;
+use meshgate_http::HeaderCase;
 use meshgate_http::h1::{
     Connection, EncodedRequest, IndexedRequest, MAX_FIELDS, MAX_HEAD, Progress, Reply, WholeRequest,
 };
@@ -32,10 +34,14 @@ pub fn check(input: &[u8]) {
     let Some(stream) = Stream::from_input(input) else { return };
     check_request(&stream.bytes);
     check_http2_request(&stream.bytes);
-    check_from_peer(&stream.bytes);
+    check_implicit_request(&stream.bytes);
+    check_from_peer(&stream.bytes.clone().into());
+    check_from_peer(&WholeRequest::implicit(stream.bytes.clone()));
     if stream.bytes.len() <= ONE_READ {
-        check_response(&Method::GET, &stream.bytes);
-        check_response(&Method::HEAD, &stream.bytes);
+        let [get, head] = ["GET", "HEAD"].map(|method| Bytes::from(format!("{method} / HTTP/1.1\r\nhost: a\r\n\r\n")));
+        for request in [get.clone().into(), head.into(), WholeRequest::implicit(get)] {
+            check_response(&request.check().expect("the request is in normal form"), &stream.bytes);
+        }
     }
 }
 
@@ -74,10 +80,32 @@ fn check_request(bytes: &Bytes) {
         assert_eq!((&sent.head.method, &sent.head.uri), (&expected.head.method, &expected.head.uri));
         assert_eq!((&sent.head.headers, &sent.body), (&head.headers, &body));
         assert_eq!(without_framing(&sent.head.headers), without_framing(&expected.head.headers));
-        assert!(check_from_peer(&Bytes::copy_from_slice(encoded.bytes)), "a peer takes an encoded request as bytes");
+        assert!(check_from_peer(&(&encoded).into()), "a peer takes an encoded request as bytes");
     }
     assert!(WholeRequest::from(&encoded).to_request().is_some(), "a released peer can be sent an indexed request");
     check_edit(&encoded, head.headers);
+}
+
+fn check_implicit_request(bytes: &Bytes) {
+    let mut connection = sanitize::Connection::new(Ipv4Addr::LOCALHOST.into(), 80);
+    connection.set_implicit();
+    let Some(indexed) = IndexedRequest::take(&mut BytesMut::from(&bytes[..]), &connection) else { return };
+    let (received, _) = indexed.to_parts().expect("an indexed request converts");
+    let encoded = indexed.encoded();
+    let whole = WholeRequest::from(&encoded);
+    let sent = whole.to_request().expect("the bytes are exactly one request");
+    for inspection in [Inspection::Nothing, Inspection::Requests, Inspection::Paths] {
+        let mut head = received.clone();
+        let canonical =
+            sanitize::implicit_request(&mut head, &connection, inspection).expect("the sanitizer accepts it");
+        assert_eq!((indexed.host(), encoded.path), (&*canonical.host, &*canonical.path));
+        assert_eq!((sent.uri(), sent.headers()), (&head.uri, &head.headers));
+    }
+    let names = sent.extensions().get::<HeaderCase>().expect("the case is recorded").as_bytes();
+    for name in names.split_inclusive(|byte| *byte == b':') {
+        assert!(bytes.windows(name.len()).any(|spelled| spelled == name), "a name keeps its case");
+    }
+    assert!(check_from_peer(&whole), "a peer takes an encoded request as bytes");
 }
 
 /// Reads a line with a method and a URI, and then lines of `name=value`, as the head of an HTTP/2 request.
@@ -95,7 +123,7 @@ fn http2_head(bytes: &[u8]) -> Option<http::request::Parts> {
 fn check_http2_request(bytes: &[u8]) {
     let mut connection = sanitize::Connection::new(Ipv4Addr::LOCALHOST.into(), 80);
     // Small, so that inputs reach the limit.
-    connection.max_head = 600;
+    connection.max_head = 100;
     let Some(mut head) = http2_head(bytes) else { return };
     let Some(indexed) = IndexedRequest::from_map(&head, &connection) else { return };
     let encoded = indexed.encoded();
@@ -110,7 +138,7 @@ fn check_http2_request(bytes: &[u8]) {
         (&head.method, head.uri.path(), head.uri.query())
     );
     assert_eq!(sent.headers(), &head.headers);
-    assert!(head.headers.len() > MAX_FIELDS || check_from_peer(&Bytes::copy_from_slice(encoded.bytes)));
+    assert!(head.headers.len() > MAX_FIELDS || check_from_peer(&(&encoded).into()));
 }
 
 fn check_index(request: &IndexedRequest, headers: &HeaderMap) {
@@ -141,35 +169,34 @@ fn check_edit(request: &EncodedRequest<'_>, mut all: HeaderMap) {
 }
 
 /// Returns whether the receiver of a tunnel would write these bytes to a pod as they are.
-fn check_from_peer(bytes: &Bytes) -> bool {
-    let whole = WholeRequest::from(bytes.clone());
+fn check_from_peer(whole: &WholeRequest) -> bool {
     let Some(checked) = whole.check() else { return false };
     let (head, _) = whole.to_request().expect("a checked request converts").into_parts();
-    assert_eq!((&checked.method, checked.path, checked.bytes), (&head.method, head.uri.path(), &bytes[..]));
+    assert_eq!((&checked.method, checked.path), (&head.method, head.uri.path()));
     assert_eq!(checked.authorization, head.headers.get("authorization").map(HeaderValue::as_bytes));
     assert_eq!(sanitize::path::normalise_with(checked.path, true).ok().as_deref(), Some(checked.path));
     assert!(!InspectedRequest::overrides_method(&head.headers) && !head.headers.contains_key(CONNECTION));
-    if bytes.len() < MAX_HEAD / 2 {
-        let served = only_request(bytes.clone());
+    if checked.bytes.len() < MAX_HEAD / 2 {
+        let served = only_request(Bytes::copy_from_slice(checked.bytes));
         assert_eq!((&served.head.headers, served.body.data.len()), (&head.headers, whole.body_length()));
     }
     true
 }
 
-fn check_response(method: &Method, bytes: &Bytes) {
-    const REQUEST: &[u8] = b"the encoded request";
+fn check_response(request: &EncodedRequest<'_>, bytes: &Bytes) {
+    let method = &request.method;
     let (socket, written) = MemorySocket::new(vec![bytes.clone()]);
     let (mut connection, mut progress) = (Connection::new(socket), Progress::default());
-    block_on(poll_fn(|cx| connection.poll_encoded(REQUEST, &mut progress, cx)));
+    block_on(poll_fn(|cx| connection.poll_encoded(request.bytes, &mut progress, cx)));
     let parsed = http_peer::fetch(method, vec![bytes.clone()]);
-    let Some((response, is_reusable)) = connection.take_encoded(method, &mut progress, |_| true) else {
-        connection.continue_with(REQUEST, progress);
+    let Some((response, is_reusable)) = connection.take_encoded(request, &mut progress, |_| true) else {
+        connection.continue_with(request.bytes, progress);
         let (mut head, ()) = Request::new(()).into_parts();
         head.method = method.clone();
         let continued = block_on(connection.send(&head, Frames::default(), None)).ok();
         let continued = continued.as_ref().map(|response| (response.status(), response.headers()));
         assert_eq!(continued, parsed.as_ref().map(|parsed| (parsed.status, &parsed.headers)));
-        assert_eq!(&written.lock()[..], REQUEST);
+        assert_eq!(&written.lock()[..], request.bytes);
         return;
     };
 
@@ -183,9 +210,9 @@ fn check_response(method: &Method, bytes: &Bytes) {
     assert!(head.status != StatusCode::NO_CONTENT || !head.headers.contains_key(CONTENT_LENGTH));
 
     let encoded = Bytes::from(response.into_bytes());
-    let reply = Reply::from_peer(&encoded, method).expect("a peer takes an encoded response");
+    let reply = Reply::from_peer(&encoded, request).expect("a peer takes an encoded response");
     assert_eq!(reply.into_response().map(|response| response.status()), Some(head.status));
-    if let Some(Ok(again)) = Reply::from_peer(&encoded, method).map(Reply::into_encoded) {
+    if let Some(Ok(again)) = Reply::from_peer(&encoded, request).map(Reply::into_encoded) {
         assert_eq!(again.into_bytes(), encoded);
     }
     let sent = http_peer::fetch(method, vec![encoded]).expect("the encoded response parses");
@@ -230,7 +257,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     let over_http2 = |line: &str| format!("GET https://A.b:1/c?d\nuser-agent=e\n{}", line.replace(": ", "="));
     seeds.extend(lines.map(|line| seed(over_http2(line.replace('\r', "").trim_end_matches('\n')))));
     seeds.push(seed(over_http2("cookie=a\nx-request-id=b\ncookie=\ncookie=c")));
-    seeds.extend((545..555).map(|length| seed(over_http2(&format!("a={}", "b".repeat(length))))));
+    seeds.extend([45, 46].map(|length| seed(over_http2(&format!("a={}", "b".repeat(length))))));
     // A peer's names must be in lower case already.
     let from_peer =
         |line: &str| format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n{}\r\nb", line.to_lowercase());

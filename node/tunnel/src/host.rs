@@ -8,6 +8,7 @@ use bytes::Bytes;
 use futures_util::TryFutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
 use http::{Request, Response};
+use meshgate_core::sanitize::UnverifiedProxyHeaders;
 use meshgate_core::snapshot::Transport;
 use meshgate_http::h1::{Reply, WholeRequest};
 use meshgate_http::relay::{Flow, Interim, PodStream, ResetOnDrop, SocketFlow};
@@ -132,6 +133,9 @@ pub trait PodConnection: Send {
 /// [`Unsent`], if the bytes are not exactly one request.
 pub fn parse_whole(request: &WholeRequest, interim: Interim) -> Result<Request<Body>, BodyError> {
     let mut request = request.to_request().ok_or_else(|| Unsent("another peer has sent an invalid request".into()))?;
+    if request.extensions().get::<UnverifiedProxyHeaders>().is_some() {
+        interim.keep_end_to_end_headers();
+    }
     request.extensions_mut().insert(interim);
     Ok(request)
 }

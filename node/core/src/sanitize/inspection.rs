@@ -17,7 +17,7 @@ pub(crate) const PROXY_HEADERS: [&str; 6] =
 
 /// The proxy headers that describe only a connection. Others can name a user, or change the path or method that a
 /// backend sees.
-const CONNECTION_HEADERS: [&str; 7] = [
+pub(super) const CONNECTION_HEADERS: [&str; 7] = [
     "forwarded",
     "x-real-ip",
     "x-forwarded-for",

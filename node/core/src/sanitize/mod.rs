@@ -62,6 +62,8 @@ pub struct Connection {
     /// The same as a number.
     port_number: u16,
     is_tls_offloaded: bool,
+    /// The connection was accepted for an implicit route.
+    is_implicit: bool,
 }
 
 impl Connection {
@@ -81,6 +83,7 @@ impl Connection {
             port: port.into(),
             port_number: port,
             is_tls_offloaded: false,
+            is_implicit: false,
         }
     }
 

@@ -4,10 +4,11 @@
 //! [`request`](super::request()) or [`response`](super::response()) decides about it. The fuzz target `indexed_head`
 //! compares the two ways.
 
-use super::Connection;
 use super::authority::Authority;
 use super::headers::HeaderClass;
+use super::inspection::CONNECTION_HEADERS;
 use super::path::is_plain;
+use super::{Connection, Inspection, UnverifiedProxyHeaders};
 use crate::header_name::INGRESS_HEADERS;
 use crate::snapshot::names_method_override;
 
@@ -68,6 +69,16 @@ pub fn request_field(name: &[u8]) -> Treatment {
     }
 }
 
+/// Like [`request_field`], on an implicit route whose policies read less than [`Inspection::Everything`].
+#[inline]
+pub fn implicit_request_field(name: &[u8]) -> Treatment {
+    match request_field(name) {
+        Treatment::Remove if CONNECTION_HEADERS.iter().any(|kept| kept.as_bytes() == name) => Treatment::Keep,
+        Treatment::Remove => Treatment::Inspect,
+        other => other,
+    }
+}
+
 /// The treatment of a response's field. `name` has passed [`lower_name`].
 #[inline(always)]
 pub fn response_field(name: &[u8]) -> Treatment {
@@ -115,8 +126,20 @@ impl Connection {
             port: _,
             port_number: _,
             is_tls_offloaded: _,
+            is_implicit: _,
         } = self;
         !trusted
+    }
+
+    /// Records that the connection was accepted for an implicit route.
+    pub fn set_implicit(&mut self) {
+        self.is_implicit = true;
+    }
+
+    /// The mark for a request in normal form, if it is on an implicit route. Such a request gets no forwarded headers.
+    #[inline]
+    pub fn implicit_mark(&self) -> Option<UnverifiedProxyHeaders> {
+        self.is_implicit.then_some(UnverifiedProxyHeaders { inspection: Inspection::Nothing, port: Some(self.port()) })
     }
 
     /// Appends the lines of the `X-Forwarded-*` headers for a request with this value of `Host`.

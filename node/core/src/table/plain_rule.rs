@@ -7,7 +7,7 @@ use http::{HeaderMap, Method};
 use super::{Action, Decision, Matched, RequestHead, Table};
 use crate::admission::{GatewayPlan, plain};
 use crate::sanitize::path::readings;
-use crate::snapshot::{Key, Kind};
+use crate::snapshot::{Backend, Key, Kind};
 
 /// Stands for headers that are not known. Every condition on headers holds for it, so if the first match has no such
 /// condition, no headers could select another.
@@ -26,16 +26,10 @@ impl<'a> RequestHead<'a> {
 }
 
 impl Table {
-    /// Whether [`Table::plain_rule`] can find a rule at this Gateway.
-    #[inline]
-    pub fn may_have_plain_rules(gateway: &Key) -> bool {
-        gateway.kind == Kind::Gateway
-    }
-
     /// The rule that [`Table::decide`] finds for a request with any headers, if no step of the rule or of the Gateway
     /// needs a map of the headers. The caller must still run the steps, and ask the AuthorizationPolicies.
     pub fn plain_rule(&self, gateway: &Key, port: u16, head: &RequestHead<'_>) -> Option<Matched<'_>> {
-        let needs_more = !Table::may_have_plain_rules(gateway)
+        let needs_more = gateway.kind == Kind::Frontend && !self.has_frontend(gateway, port)
             || self.successor(gateway, port, head.host).is_some()
             || self.logins_at(gateway, head.path).next().is_some()
             || self.before_routing(gateway, port, head.host).is_some()
@@ -44,8 +38,10 @@ impl Table {
             return None;
         }
         let Decision::Rule(matched) = self.decide(gateway, port, head) else { return None };
+        let has_producer_rules = |it: &Backend| self.has_producer_rules(gateway, port, matched.route, &it.target);
         let is_plain = matched.action.is_plain
             && !matched.by.compiled().reads_headers()
+            && (gateway.kind != Kind::Frontend || !matched.action.backends.iter().any(has_producer_rules))
             && (matched.route.kind != Kind::Ingress || self.is_plain_ingress(gateway, port, head, matched));
         is_plain.then_some(matched)
     }
@@ -77,7 +73,7 @@ impl Action {
             declared: _,
             ingress: _,
         } = self;
-        matches!(route, Kind::HttpRoute | Kind::Ingress)
+        matches!(route, Kind::HttpRoute | Kind::Ingress | Kind::IMPLICIT_ROUTE)
             && policies.is_none()
             && session.is_none()
             && !broken

@@ -141,6 +141,9 @@ pub(super) fn connection_info(
     if !canonical.tls && table.is_tls_offloaded(&bound.gateway, bound.port, dialled.port()) {
         canonical.set_tls_offloaded();
     }
+    if bound.gateway.is_implicit_frontend() {
+        canonical.set_implicit();
+    }
     canonical.trusted = trusted.is_some();
     canonical.underscores = worker.local.context().keep_underscores || traffic.is_some_and(|it| it.keep_underscores);
     canonical.generates_request_id = table.generates_request_id(&bound.gateway);

@@ -3,6 +3,8 @@
 //! Only a complete message in [normal form](meshgate_core::sanitize::normal_form) qualifies: HTTP/1.1, lines that are
 //! written as an encoder writes them, and a body with a length that has arrived with the head. Any other message is left
 //! in its buffer for the parser that builds a map, so nothing here rejects one.
+//!
+//! On an implicit route, both messages keep the case of their names and get no headers from the proxy.
 
 mod backoff;
 mod edit;
@@ -63,6 +65,13 @@ impl Lines<'_> {
         self.output.extend_from_slice(line);
         let name = self.output.get_mut(self.last..self.last + name)?;
         lower_name(name).then_some(&*name)
+    }
+
+    /// Gives the last copy the case that the name of `field` was sent with, unless the copy was taken back.
+    fn restore_case(&mut self, field: &Header<'_>) {
+        if let Some(name) = self.output.get_mut(self.last..self.last + field.name.len()) {
+            name.copy_from_slice(field.name.as_bytes());
+        }
     }
 
     /// Takes back the last copy.

@@ -108,7 +108,7 @@ impl StreamServer {
         let Some(head) = within(self.tunnel.shared.resume_timeout() + HEAD_GRACE, reader.next()).await else {
             return Ok(Served::Done("too_late"));
         };
-        let request = opening::request(head?, || Framing::Framed)?;
+        let request = opening::deferred_request(head?)?;
         self.stream(origin, header, request, (writer, reader)).await
     }
 }

@@ -100,8 +100,18 @@ pub(super) async fn opening(reader: &mut FrameReader) -> Result<Opening, StreamE
     Ok(Opening::Stream(header, speaker, opened))
 }
 
+/// Decodes the first frame of a request that was deferred. Only requests on implicit routes are.
+pub(super) fn deferred_request(first: Incoming) -> Result<Opened, StreamError> {
+    match first {
+        Incoming::Frame(Kind::Whole, message) => {
+            Ok(Opened::Request(InboundRequest::Whole(WholeRequest::implicit(message))))
+        }
+        head => request(head, || Framing::Framed),
+    }
+}
+
 /// Decodes the head of a request. `framing` applies if it asks for an upgrade.
-pub(super) fn request(head: Incoming, framing: impl FnOnce() -> Framing) -> Result<Opened, StreamError> {
+fn request(head: Incoming, framing: impl FnOnce() -> Framing) -> Result<Opened, StreamError> {
     let Incoming::Frame(Kind::Head, content) = head else {
         return Err(codec::Malformed("expected a request head after the stream header").into());
     };

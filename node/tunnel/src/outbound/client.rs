@@ -6,7 +6,6 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::Either;
 use http::{Response, StatusCode, header, request};
 use http_body::{Body as _, Frame};
 use http_body_util::BodyExt as _;
@@ -96,14 +95,7 @@ impl Tunnel {
             upload.writer.queue_end();
         }
         let login = header.connection.is_some_and(|connection| connection.login);
-        let peer = || self.shared.peers.get(node);
-        let gives_up = match &connection {
-            Some(FixedConnection { shard, slot, .. }) => {
-                Either::Left(shard.request_failure(slot.link(), &head.method, peer))
-            }
-            // A resumable stream fails by itself when it has waited for too long.
-            None => Either::Right(std::future::pending()),
-        };
+        let gives_up = self.gives_up(node, connection.as_ref(), &head.method);
         let framing = accepted(gives_up, &mut upload, &mut reader, &mut body, login).await?.framing();
         let slot = connection.map(|connection| connection.slot);
         let responded = if upgrades {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use http::{HeaderMap, StatusCode, request};
+use futures_util::future::Either;
+use http::{HeaderMap, Method, StatusCode, request};
 use meshgate_core::resume::StreamState;
 use meshgate_core::sanitize::UnverifiedProxyHeaders;
 use meshgate_http::relay::Interim;
@@ -76,6 +77,23 @@ impl<'t> From<Opened<'t>> for RequestStream<'t> {
 }
 
 impl Tunnel {
+    /// Resolves when a request should stop waiting for its acceptance.
+    #[inline]
+    pub(super) fn gives_up(
+        &self,
+        node: &NodeName,
+        connection: Option<&FixedConnection<'_>>,
+        method: &Method,
+    ) -> impl Future<Output = TunnelFailureKind> {
+        match connection {
+            Some(FixedConnection { shard, slot, .. }) => {
+                Either::Left(shard.request_failure(slot.link(), method, move || self.shared.peers.get(node)))
+            }
+            // A resumable stream fails by itself when it has waited for too long.
+            None => Either::Right(std::future::pending()),
+        }
+    }
+
     /// Opens a resumable stream, or an ordinary one unless both peers resume requests.
     pub(super) async fn open_resumable(
         &self,

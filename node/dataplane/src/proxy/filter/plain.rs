@@ -12,7 +12,7 @@ use meshgate_core::admission::{GatewayPlan, Need, Phase, Progress, Request, Run}
 use meshgate_core::balance::Strategy;
 use meshgate_core::evaluate::Plan;
 use meshgate_core::sanitize::Canonical;
-use meshgate_core::snapshot::{Balancing, Failover, Filter};
+use meshgate_core::snapshot::{Balancing, Failover, Filter, Kind};
 use meshgate_core::table::{Matched, Table};
 use meshgate_http::h1::IndexedRequest;
 
@@ -61,7 +61,8 @@ impl<'a> PlainSteps<'a> {
         if request.request_id().is_some_and(|sent| generates_id || sent.is_empty()) {
             return None;
         }
-        let encoded = request.encoded();
+        // The edits expect names in lower case.
+        let encoded = Some(request.encoded()).filter(|request| request.implicit.is_none())?;
         let mut steps = Box::new(PlainSteps {
             table,
             connection,
@@ -151,7 +152,7 @@ impl Request for PlainSteps<'_> {
     }
 
     fn is_from_mesh(&self) -> bool {
-        false
+        self.connection.gateway.kind == Kind::Frontend
     }
 
     fn public_port(&self) -> u16 {

@@ -91,7 +91,7 @@ impl ConnectionInfo {
         method: &Method,
         target: OriginalTarget<'_>,
     ) -> Option<Ruling> {
-        if !table.has_policies(false) {
+        if !table.has_policies(false) || is_captured(&self.gateway) {
             return Some(Ruling::default());
         }
         let request = InspectedRequest::new(method.as_str(), target.path, None).with_host(target.host);

@@ -8,6 +8,7 @@ mod hand_over;
 use std::sync::{Arc, LazyLock};
 
 use http::{HeaderValue, Response, Version, header, request};
+use meshgate_core::sanitize::Inspection;
 use meshgate_core::snapshot::AppProtocol;
 use meshgate_core::table::{Matched, RequestHead, ServicePort, Table};
 use meshgate_http::h1::{EncodedRequest, EncodedResponse, IndexBackoff, IndexedRequest, Reply};
@@ -44,12 +45,12 @@ pub(crate) fn is_available(connection: &ConnectionInfo) -> bool {
     // Without `..`, so that a new setting must be judged here.
     let ConnectionInfo {
         gateway,
-        caller,
         forwarded_certificate,
         canonical,
         trusted,
         forwarding,
         keep_case,
+        caller: _,
         port: _,
         tls: _,
         client: _,
@@ -65,13 +66,11 @@ pub(crate) fn is_available(connection: &ConnectionInfo) -> bool {
         verdicts: _,
         logins: _,
     } = connection;
-    Table::may_have_plain_rules(gateway)
-        && caller.is_none()
-        && forwarded_certificate.is_none()
+    forwarded_certificate.is_none()
         && canonical.allows_normal_form()
         && trusted.is_none()
         && forwarding.is_none()
-        && !keep_case
+        && *keep_case == gateway.is_implicit_frontend()
         && !*IS_DISABLED
 }
 
@@ -175,6 +174,9 @@ impl<'a> Short<'a> {
         exchange.record_target(request.host(), encoded.path, table);
         exchange.record_match(&matched);
         exchange.record_policy(|| ruling.policy);
+        if encoded.implicit.is_some() {
+            self.interim.keep_end_to_end_headers();
+        }
         // Requests that arrived together are then also written together.
         coop::yield_once().await;
         let choice = backend::resolve(table, matched.action, Some(backend)).ok().filter(|it| !it.is_fallback());
@@ -212,7 +214,10 @@ impl<'a> Short<'a> {
         let Short { local, connection, view, .. } = *self;
         let (table, action) = (&*view.table, matched.action);
         let port = choice.port.filter(|port| is_plain(port)).ok_or(None)?;
+        let (app, interim, admitted, tls) = (AppProtocol::Http1, Some(self.interim), None, None);
+        let sender = Sender { local, connection, interim, table, original, admitted, app, tls, proxy_protocol: false };
         let mut plan = Plan::new(local.context(), table, port, connection.client.ip(), exchange.started());
+        plan.peers = sender.peers();
         plan.backend = BackendId::of(choice.target);
         plan.policy = RetryPolicy::new(action.retry.as_deref()).or_failover(steps.and_then(|steps| steps.failover));
         plan.strategy = steps.and_then(|steps| steps.strategy);
@@ -220,8 +225,6 @@ impl<'a> Short<'a> {
         let Next::Send(attempt, in_flight) = attempts.next(&plan, exchange.now()) else { return Err(None) };
         let mut first = FirstAttempt { attempts, attempt, in_flight, begun: None };
         exchange.record_backend(choice.index, choice.backend);
-        let (app, interim, admitted, tls) = (AppProtocol::Http1, Some(self.interim), None, None);
-        let sender = Sender { local, connection, interim, table, original, admitted, app, tls, proxy_protocol: false };
         let Some(mut response) = first.send((&sender, &plan), action.timeouts(), request, exchange).await else {
             return Err(Some(Box::new(first)));
         };
@@ -239,6 +242,7 @@ impl<'a> Short<'a> {
                 && context.access_log.on()
                 && table.gateway_options(&connection.gateway).and_then(Selection::of).is_some()
         };
+        let inspection = || view.inspection(&connection.gateway, connection.port, connection.client.ip());
         let needs_map = request.content_type().is_some_and(grpc::may_be_grpc)
             || encoded.authorization.is_some_and(is_login)
             || connection.logins.has_any()
@@ -246,7 +250,8 @@ impl<'a> Short<'a> {
             || table.has_audit_policies()
             || memory::is_shedding()
             || may_trace(context, table, connection)
-            || logs_headers();
+            || logs_headers()
+            || encoded.implicit.is_some() && inspection() == Inspection::Everything;
         if needs_map {
             return None;
         }

@@ -27,20 +27,26 @@ pub trait Remote: Send + Sync + 'static {
         body: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>>;
 
-    /// Like [`Remote::send`], for a request that has stayed bytes. By default it is parsed into a map.
+    /// Like [`Remote::send`], or with `is_pod_gone` like [`Remote::send_resumable`], for a request that has stayed bytes.
+    /// By default it is parsed into a map.
     fn send_encoded<'a>(
         &'a self,
         node: NodeName,
         header: StreamHeader,
         request: &'a EncodedRequest<'a>,
         interim: &'a Interim,
+        is_pod_gone: Option<Box<dyn Fn() -> bool + Send + Sync>>,
     ) -> BoxFuture<'a, Result<Reply<Body>, RemoteError>> {
         Box::pin(async move {
             let unsent = || RemoteError::Unreachable("the sanitized request cannot be parsed".into());
             let (head, body) = WholeRequest::from(request).to_request().ok_or_else(unsent)?.into_parts();
             let replay = Replay::new(body, &Arc::default());
             let body = replay.attempt().ok_or_else(unsent)?.interim(Some(interim));
-            self.send(&node, header, &head, body).await.map(Reply::from)
+            let sending = match is_pod_gone {
+                Some(is_pod_gone) => self.send_resumable(&node, header, &head, body, is_pod_gone),
+                None => self.send(&node, header, &head, body),
+            };
+            sending.await.map(Reply::from)
         })
     }
 
@@ -133,8 +139,9 @@ impl Remote for Tunnel {
         header: StreamHeader,
         request: &'a EncodedRequest<'a>,
         interim: &'a Interim,
+        is_pod_gone: Option<Box<dyn Fn() -> bool + Send + Sync>>,
     ) -> BoxFuture<'a, Result<Reply<Body>, RemoteError>> {
-        boxed(|| async move { Ok(self.http_encoded(&node, header, request, interim).await?) })
+        boxed(|| async move { Ok(self.http_encoded(&node, header, request, interim, is_pod_gone).await?) })
     }
 
     fn send_resumable<'a>(

@@ -256,13 +256,9 @@ impl<'a> Sender<'a> {
                 let header = self.stream_header(origin, endpoint, has_credentials, stream_id);
                 let context = self.local.context();
                 let body = body.interim(self.interim);
-                let sending = if origin.gateway.is_implicit_frontend() {
-                    let table = Arc::clone(&context.table);
-                    let pod = endpoint.address.ip();
-                    let is_pod_gone = Box::new(move || table.load().workload(pod).is_none());
-                    context.remote.send_resumable(&node, header, parts, body, is_pod_gone)
-                } else {
-                    context.remote.send(&node, header, parts, body)
+                let sending = match self.resumes_until(&origin, endpoint) {
+                    Some(is_pod_gone) => context.remote.send_resumable(&node, header, parts, body, is_pod_gone),
+                    None => context.remote.send(&node, header, parts, body),
                 };
                 through_tunnel(endpoint, sending.await)
             }
@@ -275,6 +271,17 @@ impl<'a> Sender<'a> {
             logins.record(&self.local.pool, endpoint.address, has_credentials);
         }
         attempted
+    }
+
+    /// For a request that outlives an outage of the tunnel, returns the test for whether its pod is gone.
+    pub(super) fn resumes_until(
+        &self,
+        origin: &RequestOrigin<'_>,
+        endpoint: &Endpoint,
+    ) -> Option<Box<dyn Fn() -> bool + Send + Sync>> {
+        let table = origin.gateway.is_implicit_frontend().then(|| Arc::clone(&self.local.context().table))?;
+        let pod = endpoint.address.ip();
+        Some(Box::new(move || table.load().workload(pod).is_none()))
     }
 
     /// Makes an upgraded connection end when policies deny the request that opened it.

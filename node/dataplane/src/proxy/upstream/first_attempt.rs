@@ -66,6 +66,7 @@ impl<'a> FirstAttempt<'a> {
         let (context, origin) = (sender.local.context(), sender.connection.origin());
         let ruling = origin.ruling_without_headers(context, sender.table, endpoint, request)?;
         ruling.result().ok()?;
+        origin.check_producers(sender.table, endpoint.address, None).ok()?;
         let way = match (via, &endpoint.node) {
             // A peer may refuse a request after it has been sent, so a retry must be able to send it again.
             (Via::Tunnel, Some(node)) if request.body_length <= RETAIN_BODY => Way::Tunnel(node, sender.interim?),
@@ -91,7 +92,9 @@ impl<'a> FirstAttempt<'a> {
                 .map_err(Begun::Direct),
             Way::Tunnel(node, interim) => {
                 let header = sender.stream_header(origin, endpoint, false, exchange.carriage());
-                let sending = context.remote.send_encoded(NodeName(Arc::clone(node)), header, request, interim);
+                let is_pod_gone = sender.resumes_until(&origin, endpoint);
+                let sending =
+                    context.remote.send_encoded(NodeName(Arc::clone(node)), header, request, interim, is_pod_gone);
                 let is_final = |response: &EncodedResponse| {
                     let status = response.status();
                     is_final(status) && !may_ask_for_login(status) && response.head_length() <= context.max_header_bytes

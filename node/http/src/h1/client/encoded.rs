@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use std::time::Instant;
 
 use bytes::{Bytes, BytesMut};
-use http::{Method, StatusCode};
+use http::StatusCode;
 use http_body::Body;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -17,7 +17,7 @@ use super::upload::UploadFailed;
 use super::{Connection, Exchange, KeepAlive, READ};
 use crate::h1::input::poll_fill;
 use crate::h1::write_buffer::WriteBuffer;
-use crate::h1::{BodyError, EncodedResponse, buffer_pool};
+use crate::h1::{BodyError, EncodedRequest, EncodedResponse, buffer_pool};
 
 /// How far the exchange of an encoded request has come.
 #[derive(Debug, Default)]
@@ -59,11 +59,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<S> {
     /// returns whether the connection can be reused.
     pub fn take_encoded(
         &mut self,
-        method: &Method,
+        request: &EncodedRequest<'_>,
         progress: &mut Progress,
         is_wanted: impl FnOnce(StatusCode) -> bool,
     ) -> Option<(EncodedResponse, bool)> {
-        let (response, persistence) = EncodedResponse::parse(&progress.input, method, self.max_head)?;
+        let (response, persistence) = EncodedResponse::parse(&progress.input, request, self.max_head)?;
         if !is_wanted(response.status()) {
             return None;
         }

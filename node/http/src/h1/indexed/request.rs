@@ -8,10 +8,11 @@ use std::ops::Range;
 use bytes::{Buf as _, Bytes, BytesMut};
 use http::{Method, request};
 use httparse::{Header, Status};
-use meshgate_core::sanitize::Connection;
 use meshgate_core::sanitize::normal_form::{self, Treatment};
+use meshgate_core::sanitize::{Connection, UnverifiedProxyHeaders};
 
 use super::{Framing, Lines, MAX_INDEXED};
+use crate::HeaderCase;
 use crate::h1::framing::needs_length;
 use crate::h1::{Body, MAX_FIELDS, Refused, head};
 
@@ -50,6 +51,8 @@ pub struct EncodedRequest<'a> {
     pub bytes: &'a [u8],
     /// The length of the body.
     pub body_length: usize,
+    /// Set on an implicit route.
+    pub implicit: Option<UnverifiedProxyHeaders>,
 }
 
 /// Where the values of some headers are in the request's bytes.
@@ -63,6 +66,8 @@ struct Index {
     traceparent: Option<Range<usize>>,
     request_id: Option<Range<usize>>,
     has_ingress_header: bool,
+    /// Set on an implicit route.
+    implicit: Option<UnverifiedProxyHeaders>,
 }
 
 /// A complete request head whose first line is in normal form.
@@ -112,8 +117,13 @@ impl IndexedRequest {
         output.extend_from_slice(input.get(..length)?);
         output.extend_from_slice(first_line);
         let mut lines = Lines { input, at: first_line.len(), output, last: 0, framing: Framing::default() };
-        let mut index = Index::default();
-        fields.iter().try_for_each(|field| index.add(field, &mut lines))?;
+        let mut index = Index { implicit: connection.implicit_mark(), ..Index::default() };
+        for field in fields {
+            index.add(field, &mut lines)?;
+            if index.implicit.is_some() {
+                lines.restore_case(field);
+            }
+        }
         if !lines.is_at_end(length) || lines.framing.length.is_none() && needs_length(&method) {
             return None;
         }
@@ -122,7 +132,9 @@ impl IndexedRequest {
         let body = input.get(length..)?.get(..framing.length.unwrap_or(0))?;
         let authority = input.get(index.host.clone()?)?;
         let host = normal_form::host(authority)?;
-        connection.write_forwarded(authority, &mut bytes);
+        if index.implicit.is_none() {
+            connection.write_forwarded(authority, &mut bytes);
+        }
         bytes.extend_from_slice(b"\r\n");
         let body_at = bytes.len();
         bytes.extend_from_slice(body);
@@ -181,6 +193,7 @@ impl IndexedRequest {
             authorization: self.index.authorization.clone().and_then(|value| self.bytes.get(value)),
             bytes: self.bytes.get(self.sanitized_at..).unwrap_or_default(),
             body_length: self.body_length(),
+            implicit: self.index.implicit,
         }
     }
 
@@ -195,7 +208,11 @@ impl IndexedRequest {
     /// The request was made [from a map](Self::from_map). The parser accepts every other head in normal form.
     pub fn to_parts(&self) -> Result<(Box<request::Parts>, Body), Refused> {
         let copy = |bytes: Option<&[u8]>| Bytes::copy_from_slice(bytes.unwrap_or_default());
-        let parts = head::request(&copy(self.bytes.get(..self.sanitized_at)), &|| false)?;
+        let head = copy(self.bytes.get(..self.sanitized_at));
+        let mut parts = head::request(&head, &|| false)?;
+        if self.index.implicit.is_some() {
+            parts.extensions.insert(HeaderCase::of(&head));
+        }
         Ok((parts, Body::whole(copy(self.bytes.get(self.body_at..)))))
     }
 }
@@ -228,6 +245,9 @@ impl Index {
             b"user-agent" => &mut self.user_agent,
             b"traceparent" => &mut self.traceparent,
             b"x-request-id" => &mut self.request_id,
+            name if self.implicit.is_some() => {
+                return (normal_form::implicit_request_field(name) == Treatment::Keep).then_some(true);
+            }
             name => match normal_form::request_field(name) {
                 Treatment::Keep => {
                     self.has_ingress_header |= normal_form::is_set_for_ingress(name);

@@ -4,11 +4,12 @@ use std::mem::MaybeUninit;
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Method, Response, StatusCode};
+use http::{Response, StatusCode};
 use httparse::{Header, ParserConfig, Status};
 use meshgate_core::sanitize::normal_form::{self, Treatment};
 
-use super::{Framing, Lines, MAX_INDEXED};
+use super::{EncodedRequest, Framing, Lines, MAX_INDEXED};
+use crate::HeaderCase;
 use crate::h1::{MAX_FIELDS, date, encode, framing, head};
 
 /// Room for the headers that the proxy adds.
@@ -21,6 +22,7 @@ pub struct EncodedResponse {
     /// Where the empty line that ends the head begins.
     pub(super) head_end: usize,
     has_date: bool,
+    is_implicit: bool,
     status: StatusCode,
 }
 
@@ -40,8 +42,12 @@ struct Summary {
 }
 
 impl EncodedResponse {
-    /// Returns `None` unless `input` is exactly one final response in normal form to a request with this method.
-    pub(in crate::h1) fn parse(input: &[u8], method: &Method, max_head: usize) -> Option<(Self, Persistence)> {
+    /// Returns `None` unless `input` is exactly one final response in normal form to this request.
+    pub(in crate::h1) fn parse(
+        input: &[u8],
+        request: &EncodedRequest<'_>,
+        max_head: usize,
+    ) -> Option<(Self, Persistence)> {
         let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
         let mut parsed = httparse::Response::new(&mut []);
         let complete = ParserConfig::default().parse_response_with_uninit_headers(&mut parsed, input, &mut fields);
@@ -61,12 +67,18 @@ impl EncodedResponse {
         encode::status_line(status, None, &mut output);
         let mut lines = Lines { input, at: first_line.len(), output, last: 0, framing: Framing::default() };
         let mut summary = Summary::default();
-        parsed.headers.iter().try_for_each(|field| summary.add(field, &mut lines))?;
+        let is_implicit = request.implicit.is_some();
+        for field in &*parsed.headers {
+            summary.add(field, &mut lines)?;
+            if is_implicit {
+                lines.restore_case(field);
+            }
+        }
         let body = input.get(length..)?;
         let is_whole = match lines.framing.length {
             // The encoder removes the length of a 204.
             Some(_) if status == StatusCode::NO_CONTENT => false,
-            _ if !framing::has_body(method, status) => body.is_empty(),
+            _ if !framing::has_body(&request.method, status) => body.is_empty(),
             declared => declared == Some(body.len()),
         };
         if !is_whole || !lines.is_at_end(length) {
@@ -78,7 +90,7 @@ impl EncodedResponse {
         bytes.extend_from_slice(b"\r\n");
         bytes.extend_from_slice(body);
         let persistence = Persistence { closes: framing.closes, timeout: summary.timeout };
-        Some((EncodedResponse { bytes, head_end, has_date: summary.has_date, status }, persistence))
+        Some((EncodedResponse { bytes, head_end, has_date: summary.has_date, is_implicit, status }, persistence))
     }
 
     /// The status.
@@ -101,11 +113,16 @@ impl EncodedResponse {
         self.append_line(|bytes| encode::field(name.as_str(), value.as_bytes(), bytes));
     }
 
-    /// Adds a `Date` for a client, unless the pod has sent one.
-    pub(in crate::h1) fn add_date(&mut self) {
-        if !std::mem::replace(&mut self.has_date, true) {
+    /// The bytes for an HTTP/1.1 client, with a `Date` if one is missing. `keep` says that its connection stays open.
+    pub(in crate::h1) fn for_client(mut self, keep: bool) -> Vec<u8> {
+        if !self.has_date && !self.is_implicit {
             self.append_line(date::append_line);
         }
+        if !keep {
+            let name = if self.is_implicit { "Connection" } else { "connection" };
+            self.append_line(|bytes| encode::field(name, b"close", bytes));
+        }
+        self.bytes
     }
 
     /// Moves the line that `write` appends to the end of the head.
@@ -121,7 +138,13 @@ impl EncodedResponse {
     pub fn into_response(self) -> Option<Response<Bytes>> {
         let head_length = self.head_length();
         let mut body = Bytes::from(self.bytes);
-        Some(Response::from_parts(head::response(body.split_to(head_length))?, body))
+        let head = body.split_to(head_length);
+        let case = self.is_implicit.then(|| HeaderCase::of(&head));
+        let mut parts = head::response(head)?;
+        if let Some(case) = case {
+            parts.extensions.insert(case);
+        }
+        Some(Response::from_parts(parts, body))
     }
 
     /// The head and the body.

@@ -6,47 +6,63 @@
 use std::mem::MaybeUninit;
 
 use bytes::Bytes;
-use http::{Method, Request, Response};
+use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
-use meshgate_core::sanitize::normal_form::{self, Treatment, is_lowered};
+use meshgate_core::sanitize::normal_form::{self, Treatment, is_lowered, lower_name};
+use meshgate_core::sanitize::{Inspection, UnverifiedProxyHeaders};
 
 use super::request::NormalHead;
 use super::{EncodedRequest, EncodedResponse, MAX_INDEXED, normal_line};
-use crate::Body;
 use crate::h1::framing::{Framing, HeaderSummary};
 use crate::h1::head::{self, Scan};
 use crate::h1::{MAX_FIELDS, Reply, framing};
+use crate::{Body, HeaderCase};
 
 /// Bytes that should be one sanitized HTTP/1.1 request with its body. They are not checked yet.
 #[derive(Debug)]
-pub struct WholeRequest(Bytes);
+pub struct WholeRequest {
+    bytes: Bytes,
+    implicit: Option<UnverifiedProxyHeaders>,
+}
 
 impl From<Bytes> for WholeRequest {
     fn from(bytes: Bytes) -> Self {
-        WholeRequest(bytes)
+        WholeRequest { bytes, implicit: None }
     }
 }
 
 impl From<&EncodedRequest<'_>> for WholeRequest {
     fn from(request: &EncodedRequest<'_>) -> Self {
-        WholeRequest(Bytes::copy_from_slice(request.bytes))
+        WholeRequest { bytes: Bytes::copy_from_slice(request.bytes), implicit: request.implicit }
     }
 }
 
 impl WholeRequest {
-    /// Returns `None` unless the bytes are exactly one request, in normal form and with its names in lower case.
+    /// The bytes of a request on an implicit route, whose proxy headers are the client's own.
+    pub fn implicit(bytes: Bytes) -> Self {
+        WholeRequest { bytes, implicit: Some(UnverifiedProxyHeaders::new(Inspection::Nothing)) }
+    }
+
+    /// Returns `None` unless the bytes are exactly one request in normal form. Only a request on an implicit route may
+    /// have capitals in its names.
     pub fn check(&self) -> Option<EncodedRequest<'_>> {
-        let bytes = &self.0[..];
+        let bytes = &self.bytes[..];
         let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
         let head = NormalHead::parse(bytes, &mut fields, MAX_INDEXED)?;
         let (mut at, mut host, mut length, mut authorization) = (head.first_line.len(), None, None, None);
+        let mut lowered = Vec::new();
         for field in head.fields {
             at += normal_line(bytes, at, field)?.len();
-            let only = match field.name.as_bytes() {
+            let mut name = field.name.as_bytes();
+            if self.implicit.is_some() {
+                name.clone_into(&mut lowered);
+                name = lower_name(&mut lowered).then_some(&lowered)?;
+            }
+            let only = match name {
                 b"host" => &mut host,
                 b"content-length" => &mut length,
                 b"authorization" => &mut authorization,
-                name if is_lowered(name) && normal_form::request_field(name) != Treatment::Inspect => continue,
+                name if self.may_have(name) => continue,
                 _ => return None,
             };
             if only.replace(field.value).is_some() {
@@ -67,18 +83,32 @@ impl WholeRequest {
             authorization,
             bytes,
             body_length,
+            implicit: self.implicit,
         })
+    }
+
+    /// Whether a field may reach the pod whatever its value is.
+    #[inline(always)]
+    fn may_have(&self, name: &[u8]) -> bool {
+        match self.implicit {
+            Some(_) => normal_form::implicit_request_field(name) == Treatment::Keep,
+            None => is_lowered(name) && normal_form::request_field(name) != Treatment::Inspect,
+        }
     }
 
     /// The length of the body.
     pub fn body_length(&self) -> usize {
-        split(&self.0).map_or(0, |(_, body)| body.len())
+        split(&self.bytes).map_or(0, |(_, body)| body.len())
     }
 
     /// Parses the request into a map. Returns `None` unless it is exactly one request with a length and no upgrade.
     pub fn to_request(&self) -> Option<Request<Body>> {
-        let (head, body) = split(&self.0)?;
-        let parts = head::request(&head, &|| true).ok()?;
+        let (head, body) = split(&self.bytes)?;
+        let mut parts = head::request(&head, &|| true).ok()?;
+        if let Some(mark) = self.implicit {
+            parts.extensions.insert(mark);
+            parts.extensions.insert(HeaderCase::of(&head));
+        }
         let summary = HeaderSummary::from_headers(&parts.headers);
         let framing = if body.is_empty() { Framing::None } else { Framing::Length(body.len() as u64) };
         let is_whole =
@@ -88,10 +118,10 @@ impl WholeRequest {
 }
 
 impl Reply<Body> {
-    /// Checks the bytes that a peer has sent as the complete response to a request with this method. Returns `None` if
+    /// Checks the bytes that a peer has sent as the complete response to this request. Returns `None` if
     /// they have no valid head. A parsed response is not sanitized.
-    pub fn from_peer(bytes: &Bytes, method: &Method) -> Option<Self> {
-        match EncodedResponse::parse(bytes, method, MAX_INDEXED) {
+    pub fn from_peer(bytes: &Bytes, request: &EncodedRequest<'_>) -> Option<Self> {
+        match EncodedResponse::parse(bytes, request, MAX_INDEXED) {
             Some((response, _)) => Some(Reply::Encoded(response)),
             None => parse_response(bytes).map(Reply::from),
         }

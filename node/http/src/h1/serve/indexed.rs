@@ -5,8 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use bytes::{Bytes, BytesMut};
-use http::header::CONNECTION;
-use http::{HeaderValue, Response};
+use http::Response;
 use http_body::Frame;
 
 use super::{Server, Service};
@@ -40,18 +39,10 @@ where
     V: Service,
 {
     /// Like [`Server::send_response`].
-    pub(super) async fn send_encoded(
-        &mut self,
-        mut response: EncodedResponse,
-        wire: ResponseContext,
-    ) -> io::Result<bool> {
+    pub(super) async fn send_encoded(&mut self, response: EncodedResponse, wire: ResponseContext) -> io::Result<bool> {
         self.indexing.record_hit();
         let keep = wire.keep && self.stays_open();
-        response.add_date();
-        if !keep {
-            response.append(&CONNECTION, &HeaderValue::from_static("close"));
-        }
-        self.shared.lock().out.adopt(response.into_bytes());
+        self.shared.lock().out.adopt(response.for_client(keep));
         self.write_body(NoBody, Encoder::none()).await?;
         if keep { Ok(true) } else { Box::pin(self.keep_or_close(false, !wire.keep)).await }
     }

@@ -3,7 +3,6 @@
 use std::sync::atomic::Ordering;
 
 use futures_util::FutureExt as _;
-use http::Method;
 use http_body::Body as _;
 use http_body_util::BodyExt as _;
 use meshgate_http::Body;
@@ -13,7 +12,7 @@ use meshgate_http::replay::AttemptBody;
 use meshgate_identity::NodeName;
 
 use super::{AbortOnDrop, Upload, accepted, after_interim, decode_head, failure_after_acceptance, rest};
-use crate::outbound::open::Opened;
+use crate::outbound::request_stream::{FixedConnection, RequestStream};
 use crate::pool::class::Class;
 use crate::pool::peers::Slot;
 use crate::protocol::codec;
@@ -23,35 +22,44 @@ use crate::{StreamHeader, Tunnel, TunnelFailure, TunnelFailureKind};
 
 impl Tunnel {
     /// Like [`Tunnel::http`], for a request that has stayed bytes and has no login. 1xx responses go to `interim`.
+    ///
+    /// A request on an implicit route that comes with `is_pod_gone` is sent as by [`Tunnel::http_resumable`].
     pub async fn http_encoded(
         &self,
         node: &NodeName,
         header: StreamHeader,
         request: &EncodedRequest<'_>,
         interim: &Interim,
+        is_pod_gone: Option<Box<dyn Fn() -> bool + Send + Sync>>,
     ) -> Result<Reply<Body>, TunnelFailure> {
         let exchange = async {
             let unsent = |kind| TunnelFailure { kind, accepted: false };
-            let Opened { shard, slot, speaker, send, receive } =
-                self.open(node, Class::Http, Some(&header)).await.map_err(unsent)?;
-            let link = slot.link();
-            let mut writer = FrameWriter::new(send, &link.backlog, CLIENT_GONE);
-            let mut reader = FrameReader::new(receive);
-            writer.queue_opening(Kind::Open, &header, speaker, Framing::Raw);
-            let takes_whole = link.takes_whole.load(Ordering::Relaxed);
-            if takes_whole {
-                writer.queue_whole(request.bytes);
-            } else {
-                queue_as_map(&mut writer, request).map_err(unsent)?;
+            let opened = match is_pod_gone.filter(|_| request.implicit.is_some()) {
+                None => self.open(node, Class::Http, Some(&header)).await.map(RequestStream::from),
+                Some(is_pod_gone) => Box::pin(self.open_resumable(node, &header, is_pod_gone.into())).await,
+            };
+            let RequestStream { send, receive, connection } = opened.map_err(unsent)?;
+            let mut writer = FrameWriter::on(send, CLIENT_GONE);
+            let mut reader = FrameReader::on(receive);
+            if let Some(connection) = &connection {
+                writer.queue_opening(Kind::Open, &header, connection.speaker, Framing::Raw);
+            }
+            // The receiver knows a request on an implicit route by its resumable stream.
+            let needs_map = connection
+                .as_ref()
+                .filter(|it| request.implicit.is_some() || !it.slot.link().takes_whole.load(Ordering::Relaxed));
+            match needs_map {
+                Some(connection) => queue_as_map(&mut writer, connection, &header, request).map_err(unsent)?,
+                None => writer.queue_whole(request.bytes),
             }
             let mut upload = Upload { writer, ended: true, upgrades: false, has_body: false };
-            let gives_up = shard.request_failure(link, &request.method, || self.shared.peers.get(node));
+            let gives_up = self.gives_up(node, connection.as_ref(), &request.method);
             let options = accepted(gives_up, &mut upload, &mut reader, &mut AttemptBody::empty(), false).await?;
-            if !takes_whole && options.takes_whole {
-                link.takes_whole.store(true, Ordering::Relaxed);
+            if let Some(connection) = needs_map.filter(|_| options.takes_whole) {
+                connection.slot.link().takes_whole.store(true, Ordering::Relaxed);
             }
-            let upload = upload.spawn(AttemptBody::empty());
-            respond(reader, &request.method, interim, (slot, upload)).await.map_err(failure_after_acceptance)
+            let held = (connection.map(|connection| connection.slot), upload.spawn(AttemptBody::empty()));
+            respond(reader, request, interim, held).await.map_err(failure_after_acceptance)
         };
         exchange.await.inspect_err(|failure| self.shared.metrics.failed(node, &failure.kind))
     }
@@ -59,9 +67,15 @@ impl Tunnel {
 
 /// Queues a request in the frames that every version knows.
 #[cold]
-fn queue_as_map(writer: &mut FrameWriter, request: &EncodedRequest<'_>) -> Result<(), TunnelFailureKind> {
+fn queue_as_map(
+    writer: &mut FrameWriter,
+    connection: &FixedConnection<'_>,
+    header: &StreamHeader,
+    request: &EncodedRequest<'_>,
+) -> Result<(), TunnelFailureKind> {
     let unparsed = || TunnelFailureKind::Client("the sanitized request cannot be parsed".into());
     let (head, mut body) = WholeRequest::from(request).to_request().ok_or_else(unparsed)?.into_parts();
+    let head = connection.head_for_old_receiver(&head, header, None).map_or(head, |changed| *changed);
     writer.queue(Kind::Head, |buffer| codec::encode_request(&head, body.is_end_stream(), true, buffer));
     if let Some(Some(Ok(data))) = body.frame().now_or_never() {
         writer.queue_body(data);
@@ -72,13 +86,13 @@ fn queue_as_map(writer: &mut FrameWriter, request: &EncodedRequest<'_>) -> Resul
 
 async fn respond(
     mut reader: FrameReader,
-    method: &Method,
+    request: &EncodedRequest<'_>,
     interim: &Interim,
-    held: (Slot, Option<AbortOnDrop>),
+    held: (Option<Slot>, Option<AbortOnDrop>),
 ) -> Result<Reply<Body>, StreamError> {
     match after_interim(&mut reader, Some(interim)).await? {
         Incoming::Frame(Kind::Whole, message) => {
-            Reply::from_peer(&message, method).ok_or_else(|| codec::Malformed("invalid response").into())
+            Reply::from_peer(&message, request).ok_or_else(|| codec::Malformed("invalid response").into())
         }
         frame => {
             let (response, end) = decode_head(frame)?;

@@ -147,7 +147,7 @@ impl Lease<'_> {
         })
         .await;
         let is_wanted = |status| !keys.is_private && !may_ask_for_login(status) && is_wanted(status);
-        let Some((response, is_reusable)) = http.take_encoded(&request.method, &mut progress, is_wanted) else {
+        let Some((response, is_reusable)) = http.take_encoded(request, &mut progress, is_wanted) else {
             http.continue_with(request.bytes, progress);
             return Err(Box::new(self));
         };

@@ -19,6 +19,8 @@ impl IndexedRequest {
     /// must [allow that](Connection::allows_normal_form).
     pub fn from_map(head: &request::Parts, connection: &Connection) -> Option<Self> {
         let is_usual = head.version == Version::HTTP_2
+            // An implicit route keeps the version.
+            && connection.implicit_mark().is_none()
             && head.extensions.is_empty()
             && head.headers.len() < MAX_FIELDS
             && head.method != Method::CONNECT
