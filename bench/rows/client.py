@@ -15,7 +15,7 @@ TLS = unverified_client()
 
 
 def get(address: Address, path: str, tls: bool = False, host: str = HOST,
-        source: str = "127.0.0.1") -> tuple[socket.socket, bytes]:
+        source: str = "127.0.0.1", headers: dict[str, str] | None = None) -> tuple[socket.socket, bytes]:
     """Returns a connection that is still open, and the body of its first response, which must be a 200."""
     connection = socket.socket()
     try:
@@ -26,7 +26,8 @@ def get(address: Address, path: str, tls: bool = False, host: str = HOST,
         connection.connect(address)
         if tls:
             connection = TLS.wrap_socket(connection, server_hostname=HOST)
-        connection.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\n\r\n".encode())
+        lines = "".join(f"{name}: {value}\r\n" for name, value in (headers or {}).items())
+        connection.sendall(f"GET {path} HTTP/1.1\r\nHost: {host}\r\n{lines}\r\n".encode())
         with http.client.HTTPResponse(connection) as response:
             response.begin()
             if response.status != 200:
@@ -37,15 +38,22 @@ def get(address: Address, path: str, tls: bool = False, host: str = HOST,
         raise
 
 
-def serves(address: Address, workload: Workload, host: str | None = None) -> bool:
-    """Whether a request for the last route, or for a host, gets the backend's response."""
+def serves(address: Address, workload: Workload) -> bool:
+    """Whether a request for the last route gets the backend's response."""
     target = workload.targets()[-1]
     try:
-        connection, body = get(address, target.path, workload.listener == "HTTPS", host or target.host)
+        connection, body = get(address, target.path, workload.listener == "HTTPS", target.host, headers=workload.headers)
     except ERRORS:
         return False
     connection.close()
     return len(body) == workload.body
+
+
+def status(address: Address, path: str, headers: dict[str, str]) -> int:
+    """The status of the response to one request without TLS."""
+    with contextlib.closing(http.client.HTTPConnection(*address, timeout=30)) as connection:
+        connection.request("GET", path, headers={"Host": HOST, **headers})
+        return connection.getresponse().status
 
 
 def check_response(connection: http.client.HTTPConnection, workload: Workload) -> None:

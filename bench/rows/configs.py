@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from rows import features
 from rows.workload import (
     BACKEND_PORT,
     HOST,
@@ -105,6 +106,7 @@ def haproxy(program: Path, config: Path, workload: Workload, hop: Hop, pem: Path
     tls_out = "ssl verify none"
     if http:
         tls_in, tls_out = f"{tls_in} alpn h2,http/1.1", f"{tls_out} alpn h2"
+    rules = "\n  ".join(features.haproxy(workload))
     choice = "default_backend next"
     if workload.hosts:
         routes = config.with_suffix(".map")
@@ -125,6 +127,7 @@ frontend web
   {"option forwardfor" * http}
   {"log stdout format raw daemon" * hop.is_logged}
   {"option httplog" * hop.is_logged}
+  {rules}
   {choice}
 backend next
   {"http-reuse always" * http}

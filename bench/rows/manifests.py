@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 
+from rows.tokens import AUDIENCE, ISSUER, Token
 from rows.workload import BACKEND_PORT, HOST, PORT, PREFIXES, Workload, host_name
 from testkit import objects
 from testkit.objects import Object
@@ -17,6 +18,16 @@ POLICIES_PER_NAMESPACE = 10
 def route(name: str, backend: str, host: str) -> Object:
     """An HTTPRoute that sends everything for a host to one Service."""
     return objects.route(f"bench/{name}", "web", [objects.forward(backend, BACKEND_PORT)], hostnames=[host])
+
+
+def route_policy(name: str, **spec: object) -> Object:
+    """A RoutePolicy for the HTTPRoute of this name."""
+    return objects.make(objects.MESHGATE_API, "RoutePolicy", f"bench/{name}", spec={"targetRefs": [{"kind": "HTTPRoute", "name": name}], **spec})
+
+
+def jwt_policy(name: str, token: Token) -> Object:
+    """Makes the HTTPRoute of this name require a JWT from the token's issuer."""
+    return route_policy(name, jwt={"providers": [{"issuer": ISSUER, "audiences": [AUDIENCE], "jwks": {"inline": token.jwks}}]})
 
 
 def ingress() -> list[Object]:
@@ -54,6 +65,8 @@ def generate(workload: Workload, node: int, backend: str, certificate: Certifica
         yield objects.route("bench/all", "web", [rule], "TCPRoute")
     elif not workload.hosts:
         yield route("all", "backend", HOST)
+    if workload.token:
+        yield jwt_policy("all", workload.token)
     for index in range(workload.hosts):
         rules = [objects.with_prefix(prefix, rule) for prefix in PREFIXES]
         yield objects.route(f"bench/r{index}", "web", rules, hostnames=[host_name(index)])

@@ -1,29 +1,26 @@
 """Measures what route policies cost a request, and how exactly ten peers keep a shared rate limit."""
 
 import asyncio
-import base64
 import contextlib
 import dataclasses
-import json
 import random
 import statistics
 import time
 from collections import Counter
 from collections.abc import Sequence
 
-from rows import client, load, manifests, traffic
+from rows import client, load, manifests, tokens, traffic
 from rows.profile import Profile
 from rows.proxies import Contender, Lab
 from rows.sample import Sample
+from rows.tokens import Token
 from rows.traffic import Tally
 from rows.workload import HOST, PORT, Address, Workload
 from testkit import Failure, metrics
-from testkit.objects import MESHGATE_API, Object, make
 from testkit.peers import gateway_address
 from testkit.polling import wait_until
-from testkit.process import output
 
-ISSUER, GUARDED = "https://issuer.example", f"guarded.{HOST}"
+GUARDED = f"guarded.{HOST}"
 PEERS = 10
 # Requests per second: the limit, and the load of all clients together.
 LIMIT, OFFERED = 1000, 2000
@@ -34,53 +31,34 @@ CONNECTION_RATE = 20
 CALLS = ("meshgate_peer_calls_total", 'topic="rate_limit"')
 
 
-def policy(route: str, **spec: object) -> Object:
-    """A RoutePolicy for one HTTPRoute."""
-    return make(MESHGATE_API, "RoutePolicy", f"bench/{route}", spec={"targetRefs": [{"kind": "HTTPRoute", "name": route}], **spec})
+def check_refusals(lab: Lab, contender: Contender, host: str) -> None:
+    """Fails unless the host responds with 401 to a missing token and to each invalid one."""
+    invalid = {what: tokens.bearer(token) for what, token in tokens.invalid(lab.folder).items()}
+    for what, headers in {"a request without a token": {}, **invalid}.items():
+        status = client.status(contender.address, contender.workload.path, {"Host": host, **headers})
+        if status != 401:
+            raise Failure(f"{contender.name} responded to {what} with status {status} instead of 401")
 
 
-def base64url(data: bytes) -> str:
-    """Encodes as JSON Web Tokens do."""
-    return base64.urlsafe_b64encode(data).decode().rstrip("=")
-
-
-def guarded_route(lab: Lab) -> tuple[list[Object], str]:
-    """A second route to the backend with a policy that requires a JWT, and an RS256 token that it accepts."""
-    key, signed, signature = (lab.folder / name for name in ("jwt.key", "jwt.input", "jwt.signature"))
-    if not key.exists():
-        output(["openssl", "genrsa", "-out", key, "2048"])
-    modulus = bytes.fromhex(output(["openssl", "rsa", "-in", key, "-noout", "-modulus"]).strip().partition("=")[2])
-    keys = {"keys": [{"kty": "RSA", "kid": "bench", "alg": "RS256", "n": base64url(modulus), "e": "AQAB"}]}
-    header = {"alg": "RS256", "typ": "JWT", "kid": "bench"}
-    claims = {"iss": ISSUER, "aud": "bench", "sub": "alice", "exp": int(time.time()) + 3600}
-    signed.write_text(".".join(base64url(json.dumps(part).encode()) for part in (header, claims)))
-    output(["openssl", "dgst", "-sha256", "-sign", key, "-out", signature, signed])
-    provider = {"issuer": ISSUER, "audiences": ["bench"], "jwks": {"inline": json.dumps(keys)}}
-    objects = [manifests.route("guarded", "backend", GUARDED),
-               policy("guarded", jwt={"providers": [provider]})]
-    return objects, f"{signed.read_text()}.{base64url(signature.read_bytes())}"
-
-
-def start_guarded(lab: Lab, stack: contextlib.ExitStack, workload: Workload, objects: Sequence[Object]) -> Contender:
-    """Starts a peer that has the guarded route too. Fails unless that route refuses a request without a token."""
-    contender = lab.start_mesh(stack, 1, workload, objects)
+def start_guarded(lab: Lab, stack: contextlib.ExitStack, workload: Workload, token: Token) -> Contender:
+    """Starts a peer with a second route to the backend, which requires a JWT."""
+    contender = lab.start_mesh(stack, 1, workload, [manifests.route("guarded", "backend", GUARDED), manifests.jwt_policy("guarded", token)])
     contender.wait_until_serving()
-    if client.serves(contender.address, workload, GUARDED):
-        raise Failure("the route with a JWT policy serves a request without a token")
+    check_refusals(lab, contender, GUARDED)
     return contender
 
 
-def take_turns(lab: Lab, turns: dict[str, tuple[Contender, str]], workload: Workload) -> dict[str, Sample]:
+def take_turns(lab: Lab, turns: dict[str, tuple[Contender, str]]) -> dict[str, Sample]:
     """CPU time per request of each contender, with its Lua for wrk, in random order. Every second turn reverses it."""
     tallies = {name: Tally() for name in turns}
     order = random.sample(list(turns), len(turns))
     for contender, _ in turns.values():
-        load.warm_up(contender.address, workload)
+        load.warm_up(contender.address, contender.workload)
     for name in traffic.alternating(order, lab.options.turns):
         contender, setup = turns[name]
         tally = tallies[name]
         before = contender.cpu()
-        turn = load.wrk(contender.address, workload, lab.options.seconds, lab.folder, setup)
+        turn = load.wrk(contender.address, contender.workload, lab.options.seconds, lab.folder, setup)
         tally.cpu += contender.cpu() - before
         tally.requests += turn.requests
         tally.seconds += turn.seconds
@@ -90,19 +68,27 @@ def take_turns(lab: Lab, turns: dict[str, tuple[Contender, str]], workload: Work
 def without_policy(lab: Lab, names: Sequence[str], workload: Workload, _: Profile) -> dict[str, Sample]:
     """A route without a policy: on a peer that has no policy at all, and beside a route that has one."""
     with lab.contenders(names, workload) as started, contextlib.ExitStack() as stack:
-        beside = start_guarded(lab, stack, workload, guarded_route(lab)[0])
+        beside = start_guarded(lab, stack, workload, tokens.issue(lab.folder))
         turns = {contender.name: (contender, "") for contender in started}
-        return take_turns(lab, turns | {"beside": (beside, "")}, workload)
+        return take_turns(lab, turns | {"beside": (beside, "")})
 
 
-def cached_token(lab: Lab, _names: Sequence[str], workload: Workload, _: Profile) -> dict[str, Sample]:
-    """On one peer: a plain request, one whose token nothing checks, and one whose token a policy has seen before."""
-    objects, token = guarded_route(lab)
+def cached_token(lab: Lab, names: Sequence[str], workload: Workload, _: Profile) -> dict[str, Sample]:
+    """On one peer: a plain request, one whose token nothing checks, and one whose token a policy has seen before.
+
+    HAProxy verifies the same token in every request.
+    """
+    token = tokens.issue(lab.folder)
     with contextlib.ExitStack() as stack:
-        peer = start_guarded(lab, stack, workload, objects)
-        bearer = f'wrk.headers["Authorization"] = "Bearer {token}"\n'
+        peer = start_guarded(lab, stack, workload, token)
+        bearer = f'wrk.headers["Authorization"] = "Bearer {token.text}"\n'
         setups = {"meshgate": "", "unchecked": bearer, "jwt": f'{bearer}wrk.headers["Host"] = "{GUARDED}"\n'}
-        samples = take_turns(lab, {name: (peer, setup) for name, setup in setups.items()}, workload)
+        turns = {name: (peer, setup) for name, setup in setups.items()}
+        if "haproxy" in names:
+            [haproxy] = stack.enter_context(lab.contenders(["haproxy"], dataclasses.replace(workload, token=token)))
+            check_refusals(lab, haproxy, HOST)
+            turns["haproxy"] = (haproxy, "")
+        samples = take_turns(lab, turns)
         guarded = metrics.total(peer.metrics(), "meshgate_http_requests_total", 'route="bench/guarded"')
         if guarded < samples["jwt"].details["req/s"] / 2:
             raise Failure(f"only {guarded:.0f} requests took the route with the JWT policy")
@@ -140,7 +126,7 @@ class SharedLimit:
 
     def __call__(self, lab: Lab, _names: Sequence[str], workload: Workload, _: Profile) -> dict[str, Sample]:
         with contextlib.ExitStack() as stack:
-            limited = policy("all", rateLimits=[{"requests": LIMIT, "key": {"type": "Global"}}])
+            limited = manifests.route_policy("all", rateLimits=[{"requests": LIMIT, "key": {"type": "Global"}}])
             mesh = lab.start_mesh(stack, PEERS, workload, [limited])
             addresses = [(gateway_address(number), PORT) for number in mesh.nodes]
 

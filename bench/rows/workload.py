@@ -3,6 +3,8 @@
 from dataclasses import dataclass
 from typing import Literal
 
+from rows.tokens import Token, bearer
+
 HOST = "bench.example"
 BACKEND_PORT = 9080
 PORT = 8080
@@ -99,6 +101,8 @@ class Workload:
     routes: int = 0
     # AuthorizationPolicies and NetworkPolicies in other namespaces.
     policies: int = 0
+    # A JWT that every request carries, and that meshgate and HAProxy verify.
+    token: Token | None = None
 
     @property
     def path(self) -> str:
@@ -108,7 +112,7 @@ class Workload:
     @property
     def headers(self) -> dict[str, str]:
         """The headers of a request, apart from Host."""
-        return BROWSER_HEADERS if self.is_browser else {}
+        return (BROWSER_HEADERS if self.is_browser else {}) | (bearer(self.token.text) if self.token else {})
 
     def targets(self) -> list[Target]:
         """A request for each rule."""
