@@ -114,7 +114,7 @@ BENCHMARKS = [
     Suite("bench-requests", "The cost of a request, against nginx and HAProxy", 45,
           ["bench/run --bin {bin} --row all", "bench/run --bin {bin}"], (*PROXIES, "rustc")),
     Suite("bench-instructions", "The instructions of a request, against their budgets", 5,
-          ["bench/run --bin {bin} --count --row local-128,local-web,local-ingress,local-h2,cross-128"], (*PROXIES, "valgrind")),
+          ["bench/run --bin {bin} --count --row local-128,local-web,local-ingress,local-ingress-h2,local-filters,local-h2,cross-128"], (*PROXIES, "valgrind")),
     Suite("bench-ambient", "Throughput, new connections and pauses in the ambient mesh", 20,
           [f"bench/{script} --bin {{bin}}/meshgate" for script in ("ambient", "ambient-connect", "ambient-pause")],
           (*NAMESPACES, "nginx", "haproxy", "wrk", "openssl")),

@@ -101,7 +101,7 @@ def run(options: Options, folder: Path) -> bool:
             summaries[name] = report.summary(row, results[name])
             passed += (name in ROWS or report.meets_targets(row, results[name])) and report.is_within_limit(row, results[name])
     if len(summaries) > 1:
-        print("", *(f"{name:14} {summary}" for name, summary in summaries.items()), sep="\n")
+        print("", *(f"{name:17} {summary}" for name, summary in summaries.items()), sep="\n")
     return passed == len(options.rows)
 
 

@@ -17,6 +17,8 @@ from rows.workload import (
     PAGE,
     PAGE_HEADERS,
     PREFIXES,
+    PUBLIC_PREFIX,
+    REWRITTEN_PREFIX,
     SMALL,
     VIDEO,
     Address,
@@ -86,7 +88,8 @@ def nginx(program: Path, config: Path, workload: Workload, hop: Hop, pem: Path) 
     # By default, nginx reads a large response in pieces of 4 KiB and spills it to a file.
     buffers = "proxy_buffer_size 64k; proxy_buffers 8 64k; proxy_max_temp_file_size 0;" * (workload.body >= IMAGE or workload.has_downloads)
     listen = f"listen {hop.listen} {'ssl' * hop.tls_in} {'http2' * workload.http2};"
-    forward = f"{{ proxy_pass {'https' if hop.tls_out else 'http'}://next; }}"
+    rewritten = f"{REWRITTEN_PREFIX}/" * workload.has_filters
+    forward = f"{{ proxy_pass {'https' if hop.tls_out else 'http'}://next{rewritten}; }}"
     locations = " ".join(f"location {prefix}/ {forward}" for prefix in PREFIXES)
     servers = "\n".join(f"server {{ {listen} server_name {host_name(index)}; {locations} }}" for index in range(workload.hosts))
     return nginx_command(program, config, f"""\
@@ -95,8 +98,9 @@ upstream next {{ server {hop.target}; keepalive 256; keepalive_requests 10000000
   ssl_conf_command Ciphersuites {CIPHER}; ssl_session_tickets off;
   proxy_ssl_protocols TLSv1.3; proxy_ssl_name {HOST}; proxy_http_version 1.1; {buffers}
   proxy_set_header Connection ""; proxy_set_header Host $host; proxy_set_header X-Forwarded-For $remote_addr;
+  {" ".join(features.nginx(workload))}
   server_names_hash_max_size 262144; server_names_hash_bucket_size 128;
-  {servers or f"server {{ {listen} location / {forward} }}"}""", hop.is_logged)
+  {servers or f"server {{ {listen} location {PUBLIC_PREFIX * workload.has_filters}/ {forward} }}"}""", hop.is_logged)
 
 
 def haproxy(program: Path, config: Path, workload: Workload, hop: Hop, pem: Path) -> list[str | Path]:
@@ -136,11 +140,13 @@ backend next
     return [program, "-db", "-f", config]
 
 
-def traefik(program: Path, config: Path, _: Workload, hop: Hop, pem: Path) -> list[str | Path]:
+def traefik(program: Path, config: Path, workload: Workload, hop: Hop, pem: Path) -> list[str | Path]:
     """A Traefik that has one thread and one route, and speaks HTTP/2 wherever there is TLS."""
     routes = config.with_suffix(".yaml")
+    middlewares = features.traefik(workload)
+    router = {"rule": "PathPrefix(`/`)", "service": "next", "middlewares": list(middlewares), **({"tls": {}} if hop.tls_in else {})}
     routes.write_text(json.dumps({
-        "http": {"routers": {"all": {"rule": "PathPrefix(`/`)", "service": "next", **({"tls": {}} if hop.tls_in else {})}},
+        "http": {"routers": {"all": router}, **({"middlewares": middlewares} if middlewares else {}),
                  "services": {"next": {"loadBalancer": {"servers": [{"url": f"{'https' if hop.tls_out else 'http'}://{hop.target}"}]}}}},
         "tls": {"stores": {"default": {"defaultCertificate": {"certFile": str(pem), "keyFile": str(pem)}}}},
     }))

@@ -17,8 +17,8 @@ from testkit.polling import poll
 from testkit.process import Process, output
 
 # The rows and scenarios with small responses and one worker thread.
-ROWS = ("local-128", "local-web", "local-ingress", "local-h2", "cross-128", "cross-web", "cross-latency", "local-policies", "cross-policies",
-        "h1-128", "h1-10k", "tls", "h2")
+ROWS = ("local-128", "local-web", "local-ingress", "local-ingress-h2", "local-filters", "local-h2", "cross-128", "cross-web", "cross-latency",
+        "local-policies", "cross-policies", "h1-128", "h1-10k", "tls", "h2")
 # meshgate's instructions for a request, with the default number of requests.
 BUDGETS = {"local-128": 19_100, "local-web": 30_400, "local-ingress": 71_900, "local-h2": 54_100, "cross-128": 60_600,
            "cross-web": 164_400}

@@ -3,7 +3,19 @@
 from collections.abc import Iterator
 
 from rows.tokens import AUDIENCE, ISSUER, Token
-from rows.workload import BACKEND_PORT, HOST, PORT, PREFIXES, Workload, host_name
+from rows.workload import (
+    BACKEND_PORT,
+    HOST,
+    PORT,
+    PREFIXES,
+    PUBLIC_PREFIX,
+    REQUEST_CHANGE,
+    RESPONSE_CHANGE,
+    REWRITTEN_PREFIX,
+    HeaderChange,
+    Workload,
+    host_name,
+)
 from testkit import objects
 from testkit.objects import Object
 from testkit.peers import node_name
@@ -30,11 +42,28 @@ def jwt_policy(name: str, token: Token) -> Object:
     return route_policy(name, jwt={"providers": [{"issuer": ISSUER, "audiences": [AUDIENCE], "jwks": {"inline": token.jwks}}]})
 
 
-def ingress() -> list[Object]:
+def filtered_rule() -> Object:
+    """A rule that changes the headers of both messages and rewrites its prefix."""
+    def modifier(change: HeaderChange) -> Object:
+        return {"set": [{"name": change.name, "value": change.value}], "remove": [change.removed]}
+
+    filters = [{"type": "RequestHeaderModifier", "requestHeaderModifier": modifier(REQUEST_CHANGE)},
+               {"type": "ResponseHeaderModifier", "responseHeaderModifier": modifier(RESPONSE_CHANGE)},
+               {"type": "URLRewrite", "urlRewrite": {"path": {"type": "ReplacePrefixMatch", "replacePrefixMatch": REWRITTEN_PREFIX}}}]
+    return objects.with_prefix(PUBLIC_PREFIX, objects.forward("backend", BACKEND_PORT, filters=filters))
+
+
+def ingress(workload: Workload) -> Iterator[Object]:
     """An IngressClass, and an Ingress without annotations that sends everything for the host to the backend."""
     path = {"path": "/", "pathType": "Prefix", "backend": {"service": {"name": "backend", "port": {"number": BACKEND_PORT}}}}
-    return [objects.make(objects.NETWORKING_API, "IngressClass", "meshgate", spec={"controller": objects.INGRESS_CONTROLLER}),
-            objects.ingress("bench/all", "meshgate", rules=[{"host": HOST, "http": {"paths": [path]}}])]
+    spec: Object = {"controller": objects.INGRESS_CONTROLLER}
+    if workload.replaces_ingress_nginx:
+        yield objects.make("v1", "ConfigMap", "bench/controller", data={})
+        yield objects.make(objects.MESHGATE_API, "GatewayParameters", "bench/class", spec={"ingress": {"configMap": {"name": "controller"}}})
+        spec["parameters"] = {"apiGroup": "meshgate.dev", "kind": "GatewayParameters", "scope": "Namespace", "namespace": "bench", "name": "class"}
+    yield objects.make(objects.NETWORKING_API, "IngressClass", "meshgate", spec=spec)
+    tls = [{"hosts": [HOST], "secretName": "tls"}] if workload.listener == "HTTPS" else []
+    yield objects.ingress("bench/all", "meshgate", rules=[{"host": HOST, "http": {"paths": [path]}}], tls=tls)
 
 
 def unrelated_policy(index: int) -> Object:
@@ -53,16 +82,18 @@ def unrelated_policy(index: int) -> Object:
 def generate(workload: Workload, node: int, backend: str, certificate: Certificate) -> Iterator[Object]:
     """A Gateway and its routes to the backend's address, which counts as being on the given node."""
     yield from objects.service("bench/backend", BACKEND_PORT, node_name(node), [backend])
-    if workload.is_ingress:
-        yield from ingress()
-        return
-    yield objects.gateway_class()
     if workload.listener == "HTTPS":
         yield objects.tls_secret("bench/tls", certificate)
+    if workload.is_ingress:
+        yield from ingress(workload)
+        return
+    yield objects.gateway_class()
     yield objects.gateway("bench/web", [objects.listener("web", PORT, workload.listener)])
     rule = objects.forward("backend", BACKEND_PORT)
     if workload.listener == "TCP":
         yield objects.route("bench/all", "web", [rule], "TCPRoute")
+    elif workload.has_filters:
+        yield objects.route("bench/all", "web", [filtered_rule()], hostnames=[HOST])
     elif not workload.hosts:
         yield route("all", "backend", HOST)
     if workload.token:

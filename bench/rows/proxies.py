@@ -10,7 +10,7 @@ from pathlib import Path
 
 from rows import client, configs, manifests
 from rows.options import NODE_NUMBERS, Options
-from rows.workload import BACKEND_PORT, HOP_PORT, HOST, INGRESS_PORT, PORT, Address, Workload
+from rows.workload import BACKEND_PORT, HOP_PORT, HOST, INGRESS_PORTS, PORT, Address, Workload
 from testkit import tls
 from testkit.metrics import Metrics, scrape, total
 from testkit.objects import Object
@@ -194,5 +194,5 @@ class Lab:
                 settings["accessLog"] = mesh.path / "access.log"
             peer = mesh.peer(number, self.wrapper(entry, index), roles=roles[index], seeds=seeds, threads=workload.threads, **settings)
             processes.append(stack.enter_context(peer))
-        address = (gateway_address(numbers[0]), INGRESS_PORT if workload.is_ingress else PORT)
+        address = (gateway_address(numbers[0]), INGRESS_PORTS[workload.listener] if workload.is_ingress else PORT)
         return Contender(entry.name, workload, address, processes, numbers, frozenset(entry.valgrind))

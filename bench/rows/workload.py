@@ -8,7 +8,7 @@ from rows.tokens import Token, bearer
 HOST = "bench.example"
 BACKEND_PORT = 9080
 PORT = 8080
-INGRESS_PORT = 80
+INGRESS_PORTS = {"HTTP": 80, "HTTPS": 443}
 # Of the second of two other proxies.
 HOP_PORT = 8081
 # The sizes of the backend's responses.
@@ -21,6 +21,9 @@ LARGE = 1 << 20
 VIDEO = 8 << 20
 HUGE = 256 << 20
 PREFIXES = ("/a", "/b")
+# A rule with filters replaces the first prefix with the second. The backend serves only the second.
+PUBLIC_PREFIX = "/api"
+REWRITTEN_PREFIX = PREFIXES[0]
 # With Host, a browser's request has 14 headers. Its cookies have 600 bytes.
 BROWSER_HEADERS = {
     "User-Agent": "Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/141.0.0.0 Safari/537.36",
@@ -58,6 +61,19 @@ def host_name(index: int) -> str:
 
 
 @dataclass(frozen=True)
+class HeaderChange:
+    """Sets one header and removes another."""
+
+    name: str
+    value: str
+    removed: str
+
+
+REQUEST_CHANGE = HeaderChange("X-Tenant", "shop", removed="X-Internal")
+RESPONSE_CHANGE = HeaderChange("X-Frame-Options", "DENY", removed="X-Powered-By")
+
+
+@dataclass(frozen=True)
 class Target:
     """What a request asks for."""
 
@@ -79,6 +95,10 @@ class Workload:
     is_browser: bool = False
     # Whether meshgate serves an Ingress instead of an HTTPRoute.
     is_ingress: bool = False
+    # Whether the Ingress's class has a ConfigMap, which gives it the defaults of ingress-nginx.
+    replaces_ingress_nginx: bool = False
+    # Whether the rule applies REQUEST_CHANGE and RESPONSE_CHANGE, and rewrites PUBLIC_PREFIX.
+    has_filters: bool = False
     # Whether the proxy that takes the client's connections writes an access log to a file, in its default format.
     has_access_log: bool = False
     # Whether other clients fetch large bodies meanwhile.
@@ -106,8 +126,8 @@ class Workload:
 
     @property
     def path(self) -> str:
-        """The request path at which the backend has a body of this size."""
-        return f"/{self.body}"
+        """The request path that gets a body of this size."""
+        return f"{PUBLIC_PREFIX * self.has_filters}/{self.body}"
 
     @property
     def headers(self) -> dict[str, str]:
