@@ -114,6 +114,16 @@ class Process:
         self.signal(signal.SIGKILL)
         self.wait()
 
+    def terminate(self) -> None:
+        """Sends SIGTERM, and fails unless the program then exits with code 0."""
+        self.signal(signal.SIGTERM)
+        try:
+            code = self.wait()
+        except subprocess.TimeoutExpired:
+            raise self.failure("did not exit after SIGTERM") from None
+        if code:
+            raise self.failure(f"exited with code {code} after SIGTERM")
+
     def log_tail(self) -> str:
         """The last lines of the log, below a heading."""
         lines = self.log.read_text(errors="replace").splitlines()[-LOG_LINES:]

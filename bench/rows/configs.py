@@ -8,6 +8,8 @@ from pathlib import Path
 from rows import features
 from rows.workload import (
     BACKEND_PORT,
+    GRPC_MESSAGE,
+    GRPC_PORT,
     HOST,
     HUGE,
     IMAGE,
@@ -20,6 +22,7 @@ from rows.workload import (
     PUBLIC_PREFIX,
     REWRITTEN_PREFIX,
     SMALL,
+    STREAMED_PREFIX,
     VIDEO,
     Address,
     Workload,
@@ -70,15 +73,27 @@ def backend(program: Path, config: Path, ip: str = "*") -> list[str | Path]:
     folder = config.parent
     for size in (MEDIUM, IMAGE, LARGE, VIDEO):
         (folder / str(size)).write_bytes(b"x" * size)
+    (folder / "message").write_bytes(GRPC_MESSAGE)
     with (folder / str(HUGE)).open("wb") as sparse:
         sparse.truncate(HUGE)
     inline = "\n".join(f"location = {prefix}/{size} {{ return 200 {'x' * size}; }}" for prefix in ("", *PREFIXES) for size in (SMALL, KIB))
     page = " ".join(f'add_header {name} "{value}";' for name, value in PAGE_HEADERS.items())
-    return nginx_command(program, config, f"""server {{
+    # nginx waits for a request's body only if it proxies, so it proxies to itself. `ssi` drops a response's length.
+    relay = """proxy_method GET; proxy_pass_request_body off; proxy_set_header Content-Length ""; proxy_set_header Connection "";
+      proxy_http_version 1.1; proxy_max_temp_file_size 0; client_body_buffer_size 1m; ssi on; ssi_types *;"""
+    return nginx_command(program, config, f"""\
+upstream itself {{ server {"127.0.0.1" if ip == "*" else ip}:{BACKEND_PORT}; keepalive 256; }}
+  server {{
+    listen {ip}:{GRPC_PORT} http2;
+    location / {{ {relay} rewrite ^ /message break; proxy_pass http://itself; add_trailer grpc-status 0; }}
+  }}
+  server {{
     listen {ip}:{BACKEND_PORT} backlog=4096; root {folder}; sendfile on; open_file_cache max=8;
     location = /{PAGE} {{ {page} set $half {'x' * (PAGE // 2)}; return 200 $half$half; }}
     location = /{MEDIUM} {{ sendfile off; }}
     location = {CONNECTIONS_PATH} {{ return 200 $connection; }}
+    location = /message {{ default_type application/grpc; }}
+    location {STREAMED_PREFIX}/ {{ {relay} proxy_pass http://itself/; }}
     {inline}
   }}""")
 

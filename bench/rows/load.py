@@ -6,7 +6,7 @@ from pathlib import Path
 
 from rows import client
 from rows.configs import CIPHER
-from rows.workload import HOST, LARGE, Address, Workload
+from rows.workload import GRPC_MESSAGE, HOST, LARGE, Address, Workload
 from testkit import Failure
 from testkit.process import output
 
@@ -29,6 +29,14 @@ function init()
   for host, path in targets:gmatch("(%S+) (%S+)") do requests[#requests + 1] = wrk.format(nil, path, {Host = host}) end
 end
 function request() return requests[math.random(#requests)] end
+"""
+# Sends the body as one chunk. `wrk.format` would add a Content-Length.
+WRK_CHUNKED = r"""
+local body, chunked = wrk.body
+wrk.body = nil
+wrk.headers["Transfer-Encoding"] = "chunked"
+function init() chunked = wrk.format() .. string.format("%x\r\n%s\r\n0\r\n\r\n", #body, body) end
+function request() return chunked end
 """
 # Requests per second that even a slow proxy serves. It gives the expected length of a fixed number of requests.
 MIN_RATE = 100
@@ -60,6 +68,8 @@ def wrk_request(workload: Workload) -> str:
     script = "".join(f"wrk.headers[ [[{name}]] ] = [[{value}]]\n" for name, value in workload.headers.items())
     if workload.upload:
         script += f'wrk.method = "POST"\nwrk.body = string.rep("x", {workload.upload})\n'
+    if workload.is_upload_chunked:
+        script += WRK_CHUNKED
     if not workload.keep_alive:
         script += 'wrk.headers["Connection"] = "close"\n'
     if workload.hosts:
@@ -110,9 +120,13 @@ def h2load(address: Address, workload: Workload, seconds: int, flags: list[str])
 def saturate(address: Address, workload: Workload, seconds: int, folder: Path) -> Turn:
     """Sends requests as fast as they are served."""
     # wrk resumes TLS sessions, and cannot choose the cipher.
-    if workload.listener == "HTTPS":
+    if workload.listener == "HTTPS" or workload.http2:
         length = f"-D{seconds}" if workload.keep_alive else f"-n{seconds * HANDSHAKES_PER_SECOND}"
-        return h2load(address, workload, seconds, [f"-c{workload.connections}", length])
+        flags = [f"-c{workload.connections}", length]
+        if body := GRPC_MESSAGE if workload.is_grpc else b"x" * workload.upload:
+            (folder / "request").write_bytes(body)
+            flags.append(f"--data={folder / 'request'}")
+        return h2load(address, workload, seconds, flags)
     return wrk(address, workload, seconds, folder)
 
 

@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from rows.tokens import AUDIENCE, ISSUER, Token
 from rows.workload import (
     BACKEND_PORT,
+    GRPC_PORT,
+    GRPC_SERVICE,
     HOST,
     PORT,
     PREFIXES,
@@ -25,6 +27,9 @@ from testkit.tls import Certificate
 SERVICES = 2000
 ENDPOINTS = 10
 POLICIES_PER_NAMESPACE = 10
+# The paths that the policies of `authorization` refuse.
+DENIED_AT_GATEWAY = "/admin"
+DENIED_AT_POD = "/metrics"
 
 
 def route(name: str, backend: str, host: str) -> Object:
@@ -79,9 +84,25 @@ def unrelated_policy(index: int) -> Object:
     return objects.make(objects.MESHGATE_API, "AuthorizationPolicy", name, spec=spec)
 
 
+def authorization(workload: Workload, node: int, backend: str) -> Iterator[Object]:
+    """The backend's Pod, an ALLOW for it, and a DENY for the Gateway. Both policies examine every request."""
+    labels = {"app": "backend"}
+    yield objects.make("v1", "Pod", "bench/backend", {"labels": labels}, spec={"nodeName": node_name(node), "serviceAccountName": "backend"},
+                       status={"phase": "Running", "podIP": backend, "podIPs": [{"ip": backend}]})
+    allowed = {"sources": [{"type": "Gateway", "gateway": {"name": "web"}}],
+               "httpAttributes": {"methods": ["GET", "POST"], "notPaths": [{"value": DENIED_AT_POD}]}}
+    yield objects.make(objects.MESHGATE_API, "AuthorizationPolicy", "bench/pod",
+                       spec={"targetRefs": [{"kind": "Pod", "selector": {"matchLabels": labels}}], "rules": [allowed]})
+    denied: list[Object] = [{"httpAttributes": {"paths": [{"value": DENIED_AT_GATEWAY}]}}]
+    if workload.authorization == "headers":
+        denied.append({"httpAttributes": {"headers": [{"name": "x-debug", "present": True}]}})
+    yield objects.make(objects.MESHGATE_API, "AuthorizationPolicy", "bench/gateway",
+                       spec={"action": "DENY", "targetRefs": [{"kind": "Gateway", "name": "web"}], "rules": denied})
+
+
 def generate(workload: Workload, node: int, backend: str, certificate: Certificate) -> Iterator[Object]:
     """A Gateway and its routes to the backend's address, which counts as being on the given node."""
-    yield from objects.service("bench/backend", BACKEND_PORT, node_name(node), [backend])
+    yield from objects.service("bench/backend", GRPC_PORT if workload.is_grpc else BACKEND_PORT, node_name(node), [backend])
     if workload.listener == "HTTPS":
         yield objects.tls_secret("bench/tls", certificate)
     if workload.is_ingress:
@@ -92,10 +113,15 @@ def generate(workload: Workload, node: int, backend: str, certificate: Certifica
     rule = objects.forward("backend", BACKEND_PORT)
     if workload.listener == "TCP":
         yield objects.route("bench/all", "web", [rule], "TCPRoute")
+    elif workload.is_grpc:
+        calls = objects.forward("backend", GRPC_PORT, matches=[{"method": {"service": GRPC_SERVICE}}])
+        yield objects.route("bench/all", "web", [calls], "GRPCRoute", hostnames=[HOST])
     elif workload.has_filters:
         yield objects.route("bench/all", "web", [filtered_rule()], hostnames=[HOST])
     elif not workload.hosts:
         yield route("all", "backend", HOST)
+    if workload.authorization:
+        yield from authorization(workload, node, backend)
     if workload.token:
         yield jwt_policy("all", workload.token)
     for index in range(workload.hosts):

@@ -13,8 +13,10 @@ from rows.workload import BACKEND_PORT
 from testkit.polling import wait_until
 from testkit.process import Process, pinned
 
-LOAD_CORE = 0
-PROXY_CORE = 1
+# The first two cores that this process may use, or its only one.
+CORES = sorted(os.sched_getaffinity(0))[:2]
+LOAD_CORE = CORES[0]
+PROXY_CORE = CORES[-1]
 
 
 def start_mesh(folder: Path, prepare: Callable[[Cluster], None] = lambda _: None) -> Cluster:

@@ -2,6 +2,7 @@
 
 import contextlib
 import resource
+import socket
 import tempfile
 from collections import Counter
 from collections.abc import Iterator, Sequence
@@ -11,7 +12,7 @@ from pathlib import Path
 from rows import client, configs, manifests
 from rows.options import NODE_NUMBERS, Options
 from rows.workload import BACKEND_PORT, HOP_PORT, HOST, INGRESS_PORTS, PORT, Address, Workload
-from testkit import tls
+from testkit import Failure, tls
 from testkit.metrics import Metrics, scrape, total
 from testkit.objects import Object
 from testkit.peers import MeshFolder, gateway_address, own_address
@@ -22,6 +23,21 @@ OTHERS = {"nginx": configs.nginx, "haproxy": configs.haproxy, "traefik": configs
 OBJECTS_PER_FILE = 500
 # Enough for 10,000 routes, or for a start under valgrind.
 START_SECONDS = 300
+LOW_PORT_OFFSET = 10_000
+
+
+def ingress_port(ip: str, workload: Workload) -> int:
+    """The port at which a peer will serve Ingresses. It adds the offset if this user may not bind the standard port."""
+    port = INGRESS_PORTS[workload.listener]
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind((ip, port))
+        except PermissionError:
+            return port + LOW_PORT_OFFSET
+        except OSError as error:
+            raise Failure(f"an Ingress needs {ip}:{port}: {error.strerror}") from error
+    return port
 
 
 @dataclass(frozen=True)
@@ -181,6 +197,8 @@ class Lab:
         mesh = MeshFolder(self.new_folder(entry.program), self.options.programs[entry.program])
         workload = entry.workload
         numbers = self.reserve_numbers(stack, len(roles))
+        ip = gateway_address(numbers[0])
+        address = (ip, ingress_port(ip, workload) if workload.is_ingress else PORT)
         backend_node = numbers[1 if workload.cross else 0]
         items = [*manifests.generate(workload, backend_node, self.backend_address[0], self.certificate), *more]
         for start in range(0, len(items), OBJECTS_PER_FILE):
@@ -190,9 +208,10 @@ class Lab:
             seeds = [other for other in numbers if other != number]
             # Reading its memory crashes a peer under valgrind, as a scrape does.
             settings: Object = {"memoryLimitBytes": 0} if index in entry.valgrind else {}
+            if workload.is_ingress:
+                settings["lowPortOffset"] = LOW_PORT_OFFSET
             if workload.has_access_log and index == 0:
                 settings["accessLog"] = mesh.path / "access.log"
             peer = mesh.peer(number, self.wrapper(entry, index), roles=roles[index], seeds=seeds, threads=workload.threads, **settings)
             processes.append(stack.enter_context(peer))
-        address = (gateway_address(numbers[0]), INGRESS_PORTS[workload.listener] if workload.is_ingress else PORT)
         return Contender(entry.name, workload, address, processes, numbers, frozenset(entry.valgrind))

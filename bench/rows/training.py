@@ -1,34 +1,67 @@
-"""Sends typical traffic through an instrumented meshgate, for bench/pgo. It needs no privilege."""
+"""Sends a gateway's typical traffic through an instrumented meshgate, for bench/pgo. It needs no privilege."""
 
 import os
-import signal
 import sys
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 
-from rows import load
+from rows import client, load, manifests, tokens
 from rows.options import parse
-from rows.proxies import Lab
+from rows.proxies import Contender, Lab
 from rows.scenarios import SCENARIOS
-from rows.table import ROWS
-from rows.workload import Workload
-from testkit import Failure
+from rows.table import MTU, ROWS
+from rows.workload import IMAGE, KIB, PAGE, Workload
+from testkit import Failure, namespaces
 from testkit.process import raise_open_files
 
-TRAINED = ("local-128", "local-web", "local-h2", "local-1m", "local-tcp", "h1-10k", "tls", "hs",
-           "cross-128", "cross-web", "cross-post", "cross-latency", "cross-1m", "cross-tcp")
+TRAINED_ROWS = ("local-128", "local-web", "local-filters", "local-ingress", "local-ingress-h2", "local-h2", "local-1m", "local-tcp",
+                "h1-10k", "tls", "hs", "cross-128", "cross-web", "cross-post", "cross-latency", "cross-1m", "cross-tcp")
+BROWSER = Workload(body=PAGE, is_browser=True)
+BROWSER_H2 = replace(BROWSER, listener="HTTPS", http2=True, connections=2)
+UPLOAD = Workload(body=KIB, upload=IMAGE, is_streamed=True, connections=8)
+# Each runs on one node and across two. Streamed bodies keep the long path in the profile, whatever the short path covers.
+LOCAL_AND_CROSS = {
+    "web-h2": BROWSER_H2,
+    "path-policies": Workload(authorization="paths"),
+    "header-policies": replace(BROWSER, authorization="headers"),
+    "grpc": Workload(is_grpc=True, http2=True, connections=2),
+    "chunked": replace(BROWSER, is_streamed=True),
+    "upload": UPLOAD,
+    "chunked-upload": replace(UPLOAD, is_upload_chunked=True),
+    "streamed-h2": replace(BROWSER_H2, body=IMAGE, upload=PAGE, is_streamed=True, connections=1),
+}
 
 
-def train(lab: Lab, workload: Workload) -> None:
-    """Runs one workload. A peer writes its counts only if it exits by itself."""
+def workloads(folder: Path) -> dict[str, Workload]:
+    """Everything to train on, by name. The folder gets the key of the JWT."""
+    found = {name: (ROWS | SCENARIOS)[name].workload for name in TRAINED_ROWS}
+    found["cross-ingress-h2"] = replace(found["local-ingress-h2"], cross=True)
+    found["local-jwt"] = replace(BROWSER, token=tokens.issue(folder))
+    for name, workload in LOCAL_AND_CROSS.items():
+        found |= {f"local-{name}": workload, f"cross-{name}": replace(workload, cross=True)}
+    return found
+
+
+def check_policies(meshgate: Contender) -> None:
+    """Fails unless each of the workload's policies refuses a request, which shows that it applies."""
+    workload = meshgate.workload
+    refusals = {workload.path: 401} if workload.token else {}
+    if workload.authorization:
+        refusals |= {manifests.DENIED_AT_GATEWAY: 403, manifests.DENIED_AT_POD: 403}
+    for path, expected in refusals.items():
+        if (status := client.status(meshgate.address, path, {})) != expected:
+            raise Failure(f"a policy does not apply: {path} got status {status} instead of {expected}")
+
+
+def train(lab: Lab, workload: Workload) -> int:
+    """Runs one workload, and returns the number of requests. A peer writes its counts only if it exits by itself."""
     with lab.contenders(["meshgate"], workload) as [meshgate]:
-        load.saturate(meshgate.address, workload, lab.options.seconds, lab.folder)
+        check_policies(meshgate)
+        turn = load.saturate(meshgate.address, workload, lab.options.seconds, lab.folder)
         for peer in meshgate.processes:
-            peer.signal(signal.SIGTERM)
-        for peer in meshgate.processes:
-            peer.wait()
-            if peer.child and peer.child.returncode:
-                raise peer.failure("did not exit cleanly, so its counts are missing")
+            peer.terminate()
+    return turn.requests
 
 
 def main() -> None:
@@ -37,12 +70,16 @@ def main() -> None:
     sys.argv += [f"--proxy-core={min(cores)}", f"--load-core={max(cores)}"]
     options = parse([], [], [])
     raise_open_files()
+    try:
+        namespaces.enter_private_network(MTU)
+    except Failure:
+        print("training on the machine's loopback, because no network namespace can be created", flush=True)
     with tempfile.TemporaryDirectory(prefix="meshgate-training-") as folder:
         lab = Lab(options, Path(folder), is_private=False)
         with lab.running_backend():
-            for name in TRAINED:
-                print(f"training: {name}", flush=True)
-                train(lab, (ROWS | SCENARIOS)[name].workload)
+            for name, workload in workloads(lab.folder).items():
+                print(f"training: {name}", end=", ", flush=True)
+                print(f"{train(lab, workload):,} requests", flush=True)
 
 
 if __name__ == "__main__":

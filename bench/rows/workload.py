@@ -7,6 +7,8 @@ from rows.tokens import Token, bearer
 
 HOST = "bench.example"
 BACKEND_PORT = 9080
+# Where the backend speaks HTTP/2 without TLS.
+GRPC_PORT = 9082
 PORT = 8080
 INGRESS_PORTS = {"HTTP": 80, "HTTPS": 443}
 # Of the second of two other proxies.
@@ -24,6 +26,12 @@ PREFIXES = ("/a", "/b")
 # A rule with filters replaces the first prefix with the second. The backend serves only the second.
 PUBLIC_PREFIX = "/api"
 REWRITTEN_PREFIX = PREFIXES[0]
+# Below this prefix, the backend reads the whole request and responds in chunks.
+STREAMED_PREFIX = "/streamed"
+GRPC_SERVICE = "bench.Catalog"
+GRPC_HEADERS = {"Content-Type": "application/grpc", "TE": "trailers", "Grpc-Timeout": "30S", "Grpc-Accept-Encoding": "gzip"}
+# SMALL bytes: the flag for compression, the length, and a protobuf message with one string.
+GRPC_MESSAGE = bytes([0, 0, 0, 0, SMALL - 5, 0x0A, SMALL - 7]).ljust(SMALL, b"x")
 # With Host, a browser's request has 14 headers. Its cookies have 600 bytes.
 BROWSER_HEADERS = {
     "User-Agent": "Mozilla/5.0 (Windows NT 10.0; Win64; x64) AppleWebKit/537.36 (KHTML, like Gecko) Chrome/141.0.0.0 Safari/537.36",
@@ -105,6 +113,12 @@ class Workload:
     has_downloads: bool = False
     # Bytes in a request body. With any, the method is POST.
     upload: int = 0
+    # Whether wrk sends the request body in chunks.
+    is_upload_chunked: bool = False
+    # Whether the backend reads the whole request and responds without a length.
+    is_streamed: bool = False
+    # Whether requests are unary gRPC calls. It needs `http2`, and only meshgate is configured for it.
+    is_grpc: bool = False
     connections: int = 64
     # Whether clients speak HTTP/2, with 32 streams on each connection.
     http2: bool = False
@@ -121,18 +135,25 @@ class Workload:
     routes: int = 0
     # AuthorizationPolicies and NetworkPolicies in other namespaces.
     policies: int = 0
+    # What the AuthorizationPolicies of the Gateway and the backend's pod examine, if there are any.
+    authorization: Literal["paths", "headers"] | None = None
     # A JWT that every request carries, and that meshgate and HAProxy verify.
     token: Token | None = None
 
     @property
     def path(self) -> str:
         """The request path that gets a body of this size."""
+        if self.is_grpc:
+            return f"/{GRPC_SERVICE}/Get"
+        if self.is_streamed:
+            return f"{STREAMED_PREFIX}/{self.body}"
         return f"{PUBLIC_PREFIX * self.has_filters}/{self.body}"
 
     @property
     def headers(self) -> dict[str, str]:
         """The headers of a request, apart from Host."""
-        return (BROWSER_HEADERS if self.is_browser else {}) | (bearer(self.token.text) if self.token else {})
+        headers = GRPC_HEADERS if self.is_grpc else BROWSER_HEADERS if self.is_browser else {}
+        return headers | (bearer(self.token.text) if self.token else {})
 
     def targets(self) -> list[Target]:
         """A request for each rule."""
