@@ -28,7 +28,8 @@ RUN set -eu; \
       printf 'build.target = "%s"\ntarget.%s.linker = "%s"\n' "$target" "$target" "$cpu-linux-gnu-gcc" >/.cargo/config.toml; \
     fi
 
-# `true` adds profile-guided optimization, which runs the program during the build.
+# `true` adds profile-guided optimization, which runs the program during the build, and so cannot cross-compile.
+# A build step cannot create namespaces, so the training leaves out captured traffic, unlike that of .ci/release.
 ARG PGO=false
 RUN set -eu; \
     case "$PGO" in false) exit 0 ;; true) ;; *) echo "error: PGO must be true or false, not '$PGO'" >&2; exit 1 ;; esac; \
@@ -45,7 +46,7 @@ ARG PROFILE=release
 ARG MESHGATE_COMMIT
 RUN set -eu; \
     [ ! -d .git ] || mkdir -p .git/objects .git/refs; \
-    if [ "$PGO" = true ]; then exec bench/pgo /out; fi; \
+    if [ "$PGO" = true ]; then exec bench/pgo --no-capture-training /out; fi; \
     CARGO_PROFILE_DIST_DEBUG=false cargo build --locked --profile "$PROFILE" -p meshgate-node -p meshctl; \
     if [ -e /.cargo/config.toml ]; then cd target/*-linux-gnu/"$PROFILE"; else cd "target/$PROFILE"; fi; \
     install -D --target-directory /out meshgate meshctl

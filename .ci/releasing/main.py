@@ -1,6 +1,7 @@
 """Writes a release for this machine's architecture into a folder, and publishes nothing. docs/guides/install.md lists its files.
 
 Needs Rust, Go, Python 3.11, binutils, and Debian or a derivative, whose C library and CA certificates go into the image.
+The programs are built with profile-guided optimization, which needs root and the tools that `bench/pgo --help` lists.
 """
 
 import argparse
@@ -27,11 +28,26 @@ REGISTRY = re.compile(r"(?=[^/]*[.:])[a-z0-9]+([.-]+[a-z0-9]+)*(:[0-9]+)?(/[a-z0
 BUILD_SECONDS = 3 * 3600
 
 
-def build() -> Path:
-    """Returns the folder of the programs."""
+def pin_commit() -> None:
+    """Makes the programs report the checkout's commit, which must be clean."""
     if changes := run("git", "status", "--porcelain"):
         raise Failure(f"a release is built from a clean commit. Commit or remove these changes:\n{changes.rstrip()}")
     os.environ["MESHGATE_COMMIT"] = run("git", "rev-parse", "HEAD").strip()
+
+
+def build_with_pgo(folder: Path, trains_capture: bool) -> Path:
+    """Builds the programs into the folder, and returns it."""
+    command = [str(ROOT / "bench/pgo"), str(folder), *([] if trains_capture else ["--no-capture-training"])]
+    if subprocess.run([*command, "--check"], check=False).returncode:
+        raise Failure("cannot build with profile-guided optimization. Correct the above, or pass --no-pgo")
+    pin_commit()
+    subprocess.run(command, check=True, timeout=2 * BUILD_SECONDS)
+    return folder
+
+
+def build_without_pgo() -> Path:
+    """Returns the folder of the programs."""
+    pin_commit()
     messages = run("cargo", "build", "--release", "--locked", "--message-format=json-render-diagnostics", *CARGO_PACKAGES, seconds=BUILD_SECONDS)
     return next(Path(file).parent for line in messages.splitlines() if (file := json.loads(line).get("executable")))
 
@@ -128,6 +144,8 @@ def main() -> None:
     parser.add_argument("--registry", required=True, help=f"the image is named REGISTRY/meshgate:{VERSION}")
     parser.add_argument("--bin", type=Path, metavar="DIR",
                         help="holds meshgate and meshctl, built from this checkout (default: build them, from a clean commit)")
+    parser.add_argument("--no-pgo", action="store_true", help="build without profile-guided optimization, in half the time")
+    parser.add_argument("--no-capture-training", action="store_true", help="train without the ambient mesh's traffic, which needs root")
     options = parser.parse_args()
     folder = options.folder.resolve()
     if not REGISTRY.fullmatch(options.registry):
@@ -136,8 +154,13 @@ def main() -> None:
         parser.error(f"{folder} must be a new or empty folder")
     if missing := [tool for tool in ("cargo", "go", "dpkg-query", "strip") if not shutil.which(tool)]:
         raise Failure(f"programs are missing: {', '.join(missing)}. See --help")
-    programs = options.bin.resolve() if options.bin else build()
     with tempfile.TemporaryDirectory(prefix="meshgate-") as scratch:
+        if options.bin:
+            programs = options.bin.resolve()
+        elif options.no_pgo:
+            programs = build_without_pgo()
+        else:
+            programs = build_with_pgo(Path(scratch, "programs"), trains_capture=not options.no_capture_training)
         architecture = run("dpkg", "--print-architecture").strip()
         release = Release(Path(scratch, "release"), Path(scratch), programs, commit_of(programs), f"{options.registry}/meshgate", architecture)
         release.write()

@@ -32,9 +32,12 @@ jobs:
     if: github.ref_type == 'tag'
     needs: check
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 180
     # The image takes its C library and CA certificates from here.
-    container: rust:1.95-bookworm
+    container:
+      image: rust:1.95-bookworm
+      # The training for profile-guided optimization creates namespaces.
+      options: --privileged --init
     permissions: {contents: read, id-token: write, attestations: write}
     steps:
     - uses: actions/checkout@v4
@@ -48,6 +51,8 @@ jobs:
       run: |
         git config --global --add safe.directory "$PWD"
         apt-get update && apt-get upgrade --yes
+        apt-get install --yes --no-install-recommends nginx nghttp2-client wrk openssl iproute2 nftables
+        rustup component add llvm-tools
         .ci/release target/folder --registry "$REGISTRY"
     - uses: actions/attest-build-provenance@v2
       with: {subject-path: "target/folder/*"}
