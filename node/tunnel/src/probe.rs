@@ -15,7 +15,7 @@ use rustix::net::sockopt;
 use tokio::time::{Instant, timeout_at};
 
 use crate::pool::dialler::Dialler;
-use crate::socket::endpoint::{self, CLOSE_NORMAL, CLOSE_TIMEOUT, HTTP_ALPN, INITIAL_MTU, MAX_MTU, Underlay};
+use crate::socket::endpoint::{self, CLOSE_NORMAL, CLOSE_TIMEOUT, COMMON_MTU, HTTP_ALPN, INITIAL_MTU, Underlay};
 use crate::socket::window::Window;
 use crate::{Transport, Tunnel};
 
@@ -45,7 +45,8 @@ pub struct TunnelProbe {
     pub packet_bytes: u16,
     /// The timeout ended the search. Packets of full size were lost, but some larger than `packet_bytes` may arrive.
     pub cut_short: bool,
-    /// The largest UDP payload that the tunnel would use, given the MTU of this node's route to the peer.
+    /// The largest UDP payload that the tunnel would use, given the MTU of this node's route to the peer. It is at
+    /// most 6,500, which every release takes.
     pub full_bytes: u16,
     /// The shortest round trip.
     pub rtt: Duration,
@@ -90,7 +91,7 @@ fn full_size(from: IpAddr, to: SocketAddr) -> io::Result<u16> {
     socket.connect(to)?;
     let mtu = if from.is_ipv4() { sockopt::ip_mtu(&socket)? } else { sockopt::ipv6_mtu(&socket)? };
     let headers = if to.ip().to_canonical().is_ipv4() { IPV4_HEADERS } else { IPV6_HEADERS };
-    Ok(u16::try_from(mtu.saturating_sub(headers)).unwrap_or(MAX_MTU).clamp(INITIAL_MTU, MAX_MTU))
+    Ok(u16::try_from(mtu.saturating_sub(headers)).unwrap_or(COMMON_MTU).clamp(INITIAL_MTU, COMMON_MTU))
 }
 
 /// The path that is being probed.

@@ -48,8 +48,11 @@ pub(crate) const SERVER_NAME: &str = "meshgate";
 /// Application error code of a normal close.
 pub(crate) const CLOSE_NORMAL: VarInt = VarInt::from_u32(0);
 
-/// Upper bound of MTU discovery. quinn sends up to ten packets in one GSO batch, which must stay below 64 KiB.
-pub(crate) const MAX_MTU: u16 = 6500;
+/// Upper bound of MTU discovery: the UDP payload of an IPv4 packet of 9,001 bytes.
+const MAX_MTU: u16 = 8973;
+/// The largest packet that every release takes. The TCP fallback and the probe use it, because neither learns the other
+/// side's limit.
+pub(crate) const COMMON_MTU: u16 = 6500;
 pub(crate) const INITIAL_MTU: u16 = 1200;
 /// Size of a connection's datagram buffers, for UDP flows. When one is full, the oldest datagrams are dropped.
 const DATAGRAM_BUFFER: usize = 1024 * 1024;
@@ -207,7 +210,7 @@ fn transport(below: Underlay, window: Window) -> TransportConfig {
             mtu.upper_bound(MAX_MTU).interval(MTU_PROBE_INTERVAL);
             (INITIAL_MTU, Some(mtu))
         }
-        Underlay::Tcp => (MAX_MTU, None),
+        Underlay::Tcp => (COMMON_MTU, None),
     };
     let mut acknowledging = AckFrequencyConfig::default();
     acknowledging.ack_eliciting_threshold(VarInt::from_u32(PACKETS_PER_ACK - 1)).max_ack_delay(Some(MAX_ACK_DELAY));

@@ -27,12 +27,14 @@ use tokio_rustls::TlsStream;
 use tokio_util::sync::PollSender;
 
 use crate::socket::cid_filter::{ConnectionIds, WORKER_MARK};
-use crate::socket::endpoint::{self, CONNECT_TIMEOUT, MAX_PACKET, SERVER_NAME, Underlay};
+use crate::socket::endpoint::{self, COMMON_MTU, CONNECT_TIMEOUT, SERVER_NAME, Underlay};
 use crate::socket::window::Window;
 use crate::{TunnelConfig, TunnelError};
 
 const LOG: &str = "meshgate_tunnel::tcp";
 
+/// The largest packet, in bytes.
+const MAX_PACKET: usize = COMMON_MTU as usize;
 /// ALPN protocol of the outer TLS connection.
 pub(crate) const TCP_ALPN: &[u8] = b"meshgate-tunnel-tcp/1";
 /// Capacity of the packet queue in each direction.

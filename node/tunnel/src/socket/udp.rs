@@ -1,12 +1,14 @@
 //! Joins quinn's batches of packets into fewer, larger sends.
 //!
 //! quinn hands over at most ten packets at a time, which is 14 KB with an MTU of 1,500. Segmentation offload takes 64 KB,
-//! and the receiver then reads them in one piece too.
+//! and the receiver then reads them in one piece too. Ten jumbo packets exceed that size, so a socket that sends such
+//! packets asks quinn for smaller batches.
 
 use std::future::poll_fn;
 use std::io::{self, IoSliceMut};
 use std::net::{IpAddr, SocketAddr, UdpSocket};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 
@@ -17,14 +19,16 @@ use quinn::{AsyncUdpSocket, Runtime as _, TokioRuntime, UdpPoller};
 
 /// The most bytes in one send: what fits in an IPv6 packet.
 const MAX_BYTES: usize = 65_000;
-/// The most packets that quinn hands over at a time. With fewer, it has nothing more to send.
-const FULL_BATCH: usize = 10;
+/// The most packets that quinn hands over at a time.
+const MAX_BATCH: usize = 10;
 
 /// A socket that is registered with the current runtime.
 #[derive(Debug)]
 pub(crate) struct BatchingSocket {
     socket: Arc<dyn AsyncUdpSocket>,
     held: Mutex<Held>,
+    /// The packets in a full batch. With fewer, quinn has nothing more to send.
+    full_batch: AtomicUsize,
     this: Weak<BatchingSocket>,
 }
 
@@ -50,7 +54,12 @@ struct Envelope {
 impl BatchingSocket {
     pub(crate) fn new(socket: UdpSocket) -> io::Result<Arc<Self>> {
         let socket = TokioRuntime.wrap_udp_socket(socket)?;
-        Ok(Arc::new_cyclic(|this| BatchingSocket { socket, held: Mutex::default(), this: this.clone() }))
+        Ok(Arc::new_cyclic(|this| BatchingSocket {
+            socket,
+            held: Mutex::default(),
+            full_batch: MAX_BATCH.into(),
+            this: this.clone(),
+        }))
     }
 
     /// Sends the held packets. They stay held if the socket is full.
@@ -101,6 +110,11 @@ impl AsyncUdpSocket for BatchingSocket {
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
         let Transmit { destination, ecn, src_ip, contents, .. } = *transmit;
         let segment_size = transmit.segment_size.unwrap_or(contents.len());
+        let full_batch = self.full_batch.load(Ordering::Relaxed);
+        // quinn probes each packet size with a single packet, before it sends a batch of that size.
+        if full_batch * segment_size > MAX_BYTES {
+            self.full_batch.fetch_min((MAX_BYTES / segment_size).max(1), Ordering::Relaxed);
+        }
         let (envelope, mut held) = (Envelope { destination, ecn, src_ip, segment_size }, self.held.lock());
         // Only the last packet of a send may be short.
         let joins = held.envelope == Some(envelope)
@@ -109,7 +123,7 @@ impl AsyncUdpSocket for BatchingSocket {
         if !joins {
             self.flush(&mut held)?;
         }
-        let expects_more = contents.len() == FULL_BATCH * segment_size
+        let expects_more = contents.len() == full_batch * segment_size
             && self.fits(held.packets.len(), 2 * contents.len(), segment_size);
         if !joins && !expects_more {
             return self.socket.try_send(transmit);
@@ -139,7 +153,7 @@ impl AsyncUdpSocket for BatchingSocket {
     }
 
     fn max_transmit_segments(&self) -> usize {
-        self.socket.max_transmit_segments()
+        self.socket.max_transmit_segments().min(self.full_batch.load(Ordering::Relaxed))
     }
 
     fn max_receive_segments(&self) -> usize {
@@ -156,6 +170,19 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
+
+    #[tokio::test]
+    async fn a_batch_of_the_largest_packets_so_far_fits_in_one_send() {
+        let socket = BatchingSocket::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap();
+        let mut poller = Arc::clone(&socket).create_io_poller();
+        poll_fn(|cx| poller.as_mut().poll_writable(cx)).await.unwrap();
+        let destination = socket.local_addr().unwrap();
+        for (size, packets) in [(1472, 10), (6500, 10), (8973, 7), (1472, 7)] {
+            let probe = Transmit { destination, ecn: None, src_ip: None, segment_size: None, contents: &vec![0; size] };
+            socket.try_send(&probe).unwrap();
+            assert_eq!(socket.max_transmit_segments(), socket.socket.max_transmit_segments().min(packets));
+        }
+    }
 
     #[tokio::test]
     async fn packets_arrive_whole_and_in_order_however_their_batches_are_joined() {

@@ -12,8 +12,8 @@ use tokio::io::ReadBuf;
 use super::{END, FrameReader, FrameWriter, HEADER, Kind, StreamError};
 use crate::protocol::codec::Malformed;
 
-/// How much memory a byte of data may keep alive. One read of jumbo packets holds a little over three full `Data` frames.
-const MAX_KEPT_PER_BYTE: usize = 4;
+/// How much memory a byte of data may keep alive. One read of jumbo packets holds a little over four full `Data` frames.
+const MAX_KEPT_PER_BYTE: usize = 5;
 
 impl FrameWriter {
     /// Writes unframed bytes. The queue must have been flushed.
