@@ -2,7 +2,7 @@
 //!
 //! Each class has its own QUIC connections, and so its own congestion windows (RFC 9002 section 7) and stream limits.
 //! On a shared connection quinn sends datagrams before any stream, so a UDP flood would starve requests. Stream
-//! priorities would only change which streams starve.
+//! priorities do not apply to datagrams.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 

@@ -1,12 +1,15 @@
 //! Estimates how many streams of a connection are waiting for the network.
 //!
-//! quinn does not tell which stream an acknowledged packet belongs to. But it serves the streams in turn, so the
-//! acknowledged bytes are taken to be divided evenly among the busy ones.
+//! quinn does not tell which stream an acknowledged packet belongs to. So the acknowledged bytes are taken to be
+//! divided evenly among the busy streams, as they would be among TCP connections. The [send order](super::send_order)
+//! follows from the same estimate.
 
 use std::collections::VecDeque;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
+use super::send_order::SendOrder;
 use super::window::MAX_STREAMS;
 
 /// Smaller writes are left out, which spares short requests the work.
@@ -14,12 +17,19 @@ const MIN_WRITE: usize = 1024;
 /// A stream with fewer bytes on their way counts in part. It is about what a new TCP connection may send at once.
 const FULL_STREAM: u64 = 16 * 1024;
 
+/// The most TCP connections whose share a connection takes.
+pub(super) const MAX_WINDOWS: usize = 64;
+
 /// Beyond this many entries, the shortest is taken for done. Only streams that were reset can make it so long.
 const MAX_ENTRIES: usize = MAX_STREAMS as usize;
 
 /// The writes of a connection that are not yet acknowledged.
 #[derive(Debug, Default)]
-pub(crate) struct Backlog(Mutex<Writes>);
+pub(crate) struct Backlog {
+    writes: Mutex<Writes>,
+    /// A copy of [`SendOrder::beyond_window`], which is read for every packet.
+    beyond_window: AtomicU64,
+}
 
 #[derive(Debug, Default)]
 struct Writes {
@@ -29,6 +39,11 @@ struct Writes {
     streams: VecDeque<BusyStream>,
     /// The sum of their weights.
     weight: u64,
+    /// The bytes that all streams together have left.
+    queued: u64,
+    /// The congestion window of one stream.
+    window: u64,
+    order: SendOrder,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -41,30 +56,50 @@ struct BusyStream {
 
 /// A stream's place in the backlog.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Position(u64);
+pub(crate) struct Position {
+    end: u64,
+    /// The priority that quinn has for the stream.
+    priority: i32,
+}
 
 impl Backlog {
+    /// Returns the priority for the next write of the stream with this number, if it differs from the last one.
+    #[inline]
+    pub(crate) fn prioritize(&self, position: &mut Position, stream: u64, bytes: usize) -> Option<i32> {
+        let writes = self.writes.lock();
+        let start = position.end.max(writes.served);
+        let priority = writes.order.priority(writes.served, start..start + bytes as u64, stream);
+        (std::mem::replace(&mut position.priority, priority) != priority).then_some(priority)
+    }
+
     /// Records a stream's write.
     pub(crate) fn add(&self, position: &mut Position, bytes: usize) {
+        let writes = &mut *self.writes.lock();
+        writes.order.record_write(position.priority, bytes as u64);
+        self.beyond_window.store(writes.order.beyond_window(), Ordering::Relaxed);
         if bytes < MIN_WRITE {
             return;
         }
-        let writes = &mut *self.0.lock();
-        let index = writes.streams.binary_search_by_key(&position.0, |stream| stream.end).ok();
+        let index = writes.streams.binary_search_by_key(&position.end, |stream| stream.end).ok();
         let before = index.and_then(|index| writes.streams.remove(index)).map_or(0, |stream| stream.weight);
-        let end = position.0.max(writes.served) + bytes as u64;
+        let end = position.end.max(writes.served) + bytes as u64;
         let weight = FULL_STREAM.min(before + bytes as u64);
         writes.weight = writes.weight - before + weight;
         writes.streams.insert(writes.streams.partition_point(|stream| stream.end <= end), BusyStream { end, weight });
-        *position = Position(end);
+        position.end = end;
+        writes.queued += bytes as u64;
+        writes.review_order();
         if writes.streams.len() > MAX_ENTRIES {
             writes.serve_up_to(writes.streams[0].end);
         }
     }
 
-    /// Records acknowledged bytes, and returns the number of streams that are still busy.
-    pub(super) fn acknowledge(&self, mut bytes: u64) -> usize {
-        let writes = &mut *self.0.lock();
+    /// Records acknowledged bytes, and returns the number of streams that are still busy. `is_drained` means that
+    /// quinn has nothing to send.
+    pub(super) fn acknowledge(&self, mut bytes: u64, is_drained: bool) -> usize {
+        let writes = &mut *self.writes.lock();
+        writes.order.acknowledge(bytes, is_drained);
+        self.beyond_window.store(0, Ordering::Relaxed);
         while let Some(shortest) = writes.streams.front().filter(|_| bytes > 0) {
             let busy = writes.streams.len() as u64;
             let each = bytes.div_ceil(busy).min(shortest.end - writes.served);
@@ -74,19 +109,42 @@ impl Backlog {
         writes.weight.div_ceil(FULL_STREAM) as usize
     }
 
+    /// Records the congestion window that one stream has on average.
+    pub(super) fn set_window(&self, window: u64) {
+        let writes = &mut *self.writes.lock();
+        writes.window = window;
+        writes.review_order();
+    }
+
+    /// The urgent bytes that may be sent although the congestion window is full.
+    pub(super) fn beyond_window(&self) -> u64 {
+        self.beyond_window.load(Ordering::Relaxed)
+    }
+
     /// Forgets all writes, because nothing is left to send. Those of a stream that was reset are never acknowledged.
     pub(super) fn clear(&self) {
-        let writes = &mut *self.0.lock();
-        writes.serve_up_to(writes.streams.back().map_or(writes.served, |longest| longest.end));
+        let writes = &mut *self.writes.lock();
+        match writes.streams.back() {
+            // This write may be so new that quinn has not seen it, and then its rank still counts.
+            Some(longest) => writes.serve_up_to(longest.end),
+            None => writes.order.restart(writes.served),
+        }
     }
 }
 
 impl Writes {
+    fn review_order(&mut self) {
+        let windows = self.weight.div_ceil(FULL_STREAM).clamp(1, MAX_WINDOWS as u64);
+        self.order.record_queue(self.queued, self.window.saturating_mul(windows));
+    }
+
     fn serve_up_to(&mut self, served: u64) {
-        self.served = served;
+        let before = std::mem::replace(&mut self.served, served);
         while let Some(done) = self.streams.pop_front_if(|stream| stream.end <= served) {
             self.weight -= done.weight;
+            self.queued -= done.end - before;
         }
+        self.queued -= self.streams.len() as u64 * (served - before);
     }
 }
 
@@ -103,14 +161,14 @@ mod tests {
         backlog.add(&mut first, LARGE);
         backlog.add(&mut second, LARGE);
         backlog.add(&mut first, LARGE);
-        assert_eq!([0, LARGE, LARGE, LARGE].map(|bytes| backlog.acknowledge(bytes as u64)), [2, 2, 1, 0]);
+        assert_eq!([0, LARGE, LARGE, LARGE].map(|bytes| backlog.acknowledge(bytes as u64, false)), [2, 2, 1, 0]);
     }
 
     #[test]
     fn streams_of_one_size_stay_busy_together() {
         let backlog = Backlog::default();
         (0..8).for_each(|_| backlog.add(&mut Position::default(), LARGE));
-        assert_eq!([7 * LARGE, LARGE].map(|bytes| backlog.acknowledge(bytes as u64)), [8, 0]);
+        assert_eq!([7 * LARGE, LARGE].map(|bytes| backlog.acknowledge(bytes as u64, false)), [8, 0]);
     }
 
     #[test]
@@ -119,14 +177,14 @@ mod tests {
         for bytes in [128; 100].into_iter().chain([2048; 16]) {
             backlog.add(&mut Position::default(), bytes);
         }
-        assert_eq!(backlog.acknowledge(0), 2);
+        assert_eq!(backlog.acknowledge(0, false), 2);
     }
 
     #[test]
     fn writes_that_are_never_acknowledged_take_bounded_memory() {
         let backlog = Backlog::default();
         (0..10 * MAX_ENTRIES).for_each(|extra| backlog.add(&mut Position::default(), LARGE + extra));
-        assert!((1..=MAX_ENTRIES).contains(&backlog.acknowledge(0)));
+        assert!((1..=MAX_ENTRIES).contains(&backlog.acknowledge(0, false)));
     }
 
     #[test]
@@ -137,6 +195,57 @@ mod tests {
         backlog.clear();
         backlog.add(&mut Position::default(), LARGE);
         backlog.add(&mut reset, LARGE);
-        assert_eq!([0, 2 * LARGE as u64].map(|bytes| backlog.acknowledge(bytes)), [2, 0]);
+        assert_eq!([0, 2 * LARGE as u64].map(|bytes| backlog.acknowledge(bytes, false)), [2, 0]);
+    }
+
+    /// A backlog whose streams each have a congestion window of [`LARGE`] bytes.
+    fn with_window() -> Backlog {
+        let backlog = Backlog::default();
+        backlog.set_window(LARGE as u64);
+        backlog
+    }
+
+    /// Makes the first write of a stream, and returns its priority.
+    fn write(backlog: &Backlog, stream: u64, bytes: usize) -> i32 {
+        let mut position = Position::default();
+        backlog.prioritize(&mut position, stream, bytes);
+        backlog.add(&mut position, bytes);
+        position.priority
+    }
+
+    #[test]
+    fn streams_send_one_after_another_and_the_shortest_first() {
+        let backlog = with_window();
+        let [long, first, second, small] =
+            [(0, 4 * LARGE), (1, LARGE), (2, LARGE), (3, 128)].map(|(stream, bytes)| write(&backlog, stream, bytes));
+        assert!(small > first && first > second && second > long);
+    }
+
+    #[test]
+    fn streams_take_turns_in_a_long_queue_and_a_small_message_still_goes_first() {
+        let backlog = with_window();
+        let [first, second, small] =
+            [(0, 30 * LARGE), (1, 20 * LARGE), (2, 128)].map(|(stream, bytes)| write(&backlog, stream, bytes));
+        assert!(small > first && first == second);
+        backlog.acknowledge(49 * LARGE as u64, false);
+        backlog.set_window(LARGE as u64);
+        assert!(write(&backlog, 3, LARGE) <= first);
+    }
+
+    #[test]
+    fn shorter_messages_that_fill_the_link_do_not_starve_a_download() {
+        for (download, bytes) in [4 * LARGE, 30 * LARGE].into_iter().flat_map(|it| [(it, 500), (it, 4096), (it, LARGE)])
+        {
+            let backlog = with_window();
+            let waiting = write(&backlog, 0, download);
+            let limit = 4 * download / bytes;
+            let overtaking = (1..=limit as u64).take_while(|stream| {
+                let priority = write(&backlog, *stream, bytes);
+                backlog.acknowledge(bytes as u64, false);
+                backlog.set_window(LARGE as u64);
+                priority > waiting
+            });
+            assert!(overtaking.count() < limit, "{bytes} beside {download}");
+        }
     }
 }

@@ -3,6 +3,8 @@
 //! With one window for all streams, a lost packet would slow every client, and a node's whole traffic would get the
 //! share of one TCP connection at a bottleneck. So the window is the sum of one CUBIC window for each busy stream. They
 //! take the acknowledgements in turn, and a lost packet shrinks only one of them.
+//!
+//! A small message would have a TCP connection of its own too, so it may exceed a window that downloads have filled.
 
 use std::any::Any;
 use std::sync::Arc;
@@ -12,10 +14,7 @@ use quinn::Connection;
 use quinn::congestion::{Controller, ControllerFactory, Cubic, CubicConfig};
 use quinn_proto::RttEstimator;
 
-use super::backlog::Backlog;
-
-/// The most TCP connections whose share a connection takes.
-const MAX_WINDOWS: usize = 64;
+use super::backlog::{Backlog, MAX_WINDOWS};
 
 /// Creates the controller of each connection.
 pub(super) struct WindowPerStreamFactory;
@@ -75,6 +74,7 @@ impl WindowPerStream {
 
     fn add_up(&mut self) {
         self.total = self.windows[..self.active].iter().map(Cubic::window).sum();
+        self.backlog.set_window(self.total / self.active as u64);
     }
 }
 
@@ -86,8 +86,8 @@ impl Controller for WindowPerStream {
     }
 
     fn on_end_acks(&mut self, now: Instant, in_flight: u64, app_limited: bool, _: Option<u64>) {
-        let busy = self.backlog.acknowledge(std::mem::take(&mut self.acknowledged));
-        if busy > 0 && in_flight == 0 && app_limited {
+        let busy = self.backlog.acknowledge(std::mem::take(&mut self.acknowledged), app_limited);
+        if in_flight == 0 && app_limited {
             self.backlog.clear();
         }
         self.activate(now, busy);
@@ -114,7 +114,11 @@ impl Controller for WindowPerStream {
     }
 
     fn window(&self) -> u64 {
-        self.total
+        match self.backlog.beyond_window() {
+            0 => self.total,
+            // quinn begins a packet only if one of full size fits, and the last packet may already exceed the window.
+            urgent => self.total + urgent + 2 * u64::from(self.mtu),
+        }
     }
 
     fn clone_box(&self) -> Box<dyn Controller> {
@@ -144,6 +148,19 @@ mod tests {
         (0..streams).for_each(|_| controller.backlog.add(&mut Position::default(), 1 << 20));
         controller.on_end_acks(now, 1, false, None);
         controller
+    }
+
+    #[test]
+    fn small_messages_exceed_the_window_by_a_bounded_amount_until_the_next_acknowledgement() {
+        let now = Instant::now();
+        let mut controller = with_busy_streams(8, now);
+        let full = controller.window();
+        controller.backlog.add(&mut Position::default(), 128);
+        assert!(controller.window() > full + u64::from(MTU));
+        (0..1000).for_each(|_| controller.backlog.add(&mut Position::default(), 128));
+        assert!(controller.window() < full + 2 * controller.initial_window());
+        controller.on_end_acks(now, 1, false, None);
+        assert_eq!(controller.window(), full);
     }
 
     #[test]

@@ -62,6 +62,7 @@ impl SendHalf {
     ) -> Poll<Result<Written, WriteError>> {
         Poll::Ready(Ok(match self {
             SendHalf::Quic { stream, backlog, position } => {
+                prioritize(stream, backlog, position, chunks.iter().map(Bytes::len).sum());
                 let written = ready!(pin!(stream.write_chunks(chunks)).poll(cx))?;
                 backlog.add(position, written.bytes);
                 written
@@ -77,6 +78,7 @@ impl SendHalf {
     pub(super) fn poll_write(&mut self, bytes: &[u8], cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         match self {
             SendHalf::Quic { stream, backlog, position } => {
+                prioritize(stream, backlog, position, bytes.len());
                 let written = ready!(Pin::new(stream).poll_write(cx, bytes))?;
                 backlog.add(position, written);
                 Poll::Ready(Ok(written))
@@ -112,6 +114,15 @@ impl SendHalf {
                 Box::pin(poll_fn(move |cx| stream.poll_acknowledged(cx)))
             }
         }
+    }
+}
+
+/// Gives a stream the priority for a write of this many bytes.
+#[inline]
+fn prioritize(stream: &SendStream, backlog: &Backlog, position: &mut Position, bytes: usize) {
+    if let Some(priority) = backlog.prioritize(position, stream.id().index(), bytes) {
+        // The write reports a stream that is closed.
+        let _ = stream.set_priority(priority);
     }
 }
 
