@@ -165,7 +165,7 @@ impl RequestOrigin<'_> {
     }
 
     /// Like [`RequestOrigin::ruling`], for a request that has stayed bytes. Returns `None` if the
-    /// decision depends on headers.
+    /// decision depends on headers, or if a policy in audit mode may have to report the request.
     #[inline]
     pub(crate) fn ruling_without_headers(
         &self,
@@ -175,6 +175,10 @@ impl RequestOrigin<'_> {
         request: &EncodedRequest<'_>,
     ) -> Option<Ruling> {
         let decide = |verdict: &Permission| unless_headers_decide(verdict, as_encoded(request));
+        if table.has_audit_policies() {
+            let evaluate = || table.authorize_audited(&self.flow(context, table, endpoint), context.source);
+            self.verdicts.with_verdict(table, (Some(endpoint.address), true), evaluate, decide)?.result().ok()?;
+        }
         self.with_verdict(context, table, endpoint, decide).unwrap_or(Some(Ruling::default()))
     }
 

@@ -83,7 +83,7 @@ impl ConnectionInfo {
     }
 
     /// Like [`ConnectionInfo::authorize_gateway`], for a request of a direct client without a method override. Returns
-    /// `None` if the decision depends on headers.
+    /// `None` if the decision depends on headers, or if a policy in audit mode may have to report the request.
     #[inline]
     pub(crate) fn ruling_without_headers(
         &self,
@@ -91,11 +91,17 @@ impl ConnectionInfo {
         method: &Method,
         target: OriginalTarget<'_>,
     ) -> Option<Ruling> {
-        if !table.has_policies(false) || is_captured(&self.gateway) {
+        let decide = |is_audited| {
+            let request = InspectedRequest::new(method.as_str(), target.path, None).with_host(target.host);
+            self.with_permission_of(table, None, is_audited, |verdict| unless_headers_decide(verdict, request))
+        };
+        if is_captured(&self.gateway) {
             return Some(Ruling::default());
         }
-        let request = InspectedRequest::new(method.as_str(), target.path, None).with_host(target.host);
-        self.with_permission_of(table, None, false, |verdict| unless_headers_decide(verdict, request))
+        if table.has_audit_policies() {
+            decide(true)?.result().ok()?;
+        }
+        if table.has_policies(false) { decide(false) } else { Some(Ruling::default()) }
     }
 
     /// Decides again with the identity headers that were just verified. Returns `None` if no policy reads headers.

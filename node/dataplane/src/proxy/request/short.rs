@@ -247,7 +247,6 @@ impl<'a> Short<'a> {
             || encoded.authorization.is_some_and(is_login)
             || connection.logins.has_any()
             || local.recorder.interest().any()
-            || table.has_audit_policies()
             || memory::is_shedding()
             || may_trace(context, table, connection)
             || logs_headers()
