@@ -258,7 +258,7 @@ pub fn seeds() -> Vec<Vec<u8>> {
     seeds.extend(lines.map(|line| seed(over_http2(line.replace('\r', "").trim_end_matches('\n')))));
     seeds.push(seed(over_http2("cookie=a\nx-request-id=b\ncookie=\ncookie=c")));
     seeds.extend([45, 46].map(|length| seed(over_http2(&format!("a={}", "b".repeat(length))))));
-    // A peer's names must be in lower case already.
+    // A peer sends names in lower case.
     let from_peer =
         |line: &str| format!("POST / HTTP/1.1\r\nhost: a\r\ncontent-length: 1\r\n{}\r\nb", line.to_lowercase());
     seeds.extend(lines.map(|line| seed(from_peer(line))));

@@ -5,6 +5,8 @@ use std::net::Ipv6Addr;
 use http::header::HOST;
 use http::{HeaderValue, Version, request};
 
+use super::normal_form::lowered;
+
 /// Longest host name, in bytes (RFC 1035 2.3.4).
 const HOST_LIMIT: usize = 253;
 
@@ -61,9 +63,9 @@ fn host_name(name: &str) -> Result<String, &'static str> {
     let mut before = b'.';
     let labels = name.bytes().all(|byte| {
         // No label is empty.
-        let dot = byte == b'.' && before != b'.';
+        let is_valid = lowered(byte) != 0 || byte == b'_' || byte == b'.' && before != b'.';
         before = byte;
-        dot || byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'_')
+        is_valid
     });
     if name.len() > HOST_LIMIT || !labels || before == b'.' {
         return Err("authority_bad_host");

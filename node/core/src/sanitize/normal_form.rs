@@ -26,7 +26,7 @@ pub enum Treatment {
 
 /// A byte of a field name in lower case, or 0 for any other punctuation than `-`.
 #[inline(always)]
-fn lowered(byte: u8) -> u8 {
+pub(super) fn lowered(byte: u8) -> u8 {
     #[allow(clippy::indexing_slicing, reason = "a wrong index fails the build")]
     static LOWER: [u8; 256] = {
         let (mut table, mut byte) = ([0; 256], 0_u8);
@@ -43,20 +43,29 @@ fn lowered(byte: u8) -> u8 {
 
 /// Makes a field name lower case. Returns false, and leaves the name unusable, if it has other punctuation than `-`.
 #[inline]
-pub fn lower_name(name: &mut [u8]) -> bool {
-    name.iter_mut().all(|byte| {
-        *byte = lowered(*byte);
-        *byte != 0
-    })
+pub(crate) fn lower_name(name: &mut [u8]) -> bool {
+    lower_leading_name(name) == name.len()
 }
 
-/// Whether [`lower_name`] accepts a valid field name and leaves it as it is.
+/// Makes the letters, digits and `-` at the start of a line lower case, and returns their number.
+#[inline(always)]
+pub fn lower_leading_name(line: &mut [u8]) -> usize {
+    for (at, byte) in line.iter_mut().enumerate() {
+        match lowered(*byte) {
+            0 => return at,
+            lower => *byte = lower,
+        }
+    }
+    line.len()
+}
+
+/// Whether a valid field name has only lower-case letters, digits and `-`.
 #[inline]
 pub fn is_lowered(name: &[u8]) -> bool {
     name.iter().all(|byte| lowered(*byte) == *byte)
 }
 
-/// The treatment of a request's field from a client that is no trusted proxy. `name` has passed [`lower_name`].
+/// The treatment of a request's field from a client that is no trusted proxy. `name` [is lowered](is_lowered).
 #[inline(always)]
 pub fn request_field(name: &[u8]) -> Treatment {
     let class = HeaderClass::of_bytes(name);
@@ -79,7 +88,7 @@ pub fn implicit_request_field(name: &[u8]) -> Treatment {
     }
 }
 
-/// The treatment of a response's field. `name` has passed [`lower_name`].
+/// The treatment of a response's field. `name` [is lowered](is_lowered).
 #[inline(always)]
 pub fn response_field(name: &[u8]) -> Treatment {
     let class = HeaderClass::of_bytes(name);
@@ -89,7 +98,7 @@ pub fn response_field(name: &[u8]) -> Treatment {
     if class.framing || class.hop || is_for_proxy { Treatment::Inspect } else { Treatment::Keep }
 }
 
-/// Whether an Ingress replaces or removes a request's field. `name` has passed [`lower_name`].
+/// Whether an Ingress replaces or removes a request's field. `name` [is lowered](is_lowered).
 #[inline(always)]
 pub fn is_set_for_ingress(name: &[u8]) -> bool {
     name.starts_with(b"x-") && INGRESS_HEADERS.iter().any(|own| own.as_bytes() == name)

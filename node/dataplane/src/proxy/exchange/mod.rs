@@ -241,7 +241,7 @@ impl Exchange {
         }
         if let Some(record) = &mut self.record {
             record.listener = matched.listener.to_owned();
-            record.route = format!("{}/{}", matched.route.namespace, matched.route.name);
+            record.route = [&matched.route.namespace, "/", &matched.route.name].concat();
             record.rule = Some(matched.rule());
         }
     }

@@ -212,7 +212,9 @@ impl Serialize for BodyBytes {
 /// Converts a client-supplied value for logging: cuts it to 1,024 bytes and makes it valid UTF-8. The writer escapes
 /// control characters and direction marks.
 pub fn text(bytes: &[u8]) -> String {
-    String::from_utf8_lossy(bytes.get(..MAX_TEXT).unwrap_or(bytes)).into_owned()
+    let bytes = bytes.get(..MAX_TEXT).unwrap_or(bytes);
+    // The lossy conversion alone is several times slower for valid text.
+    str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes).into_owned(), str::to_owned)
 }
 
 /// The pod with this address, as `namespace/name`.

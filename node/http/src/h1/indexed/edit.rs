@@ -6,6 +6,7 @@
 use http::{HeaderMap, HeaderName, HeaderValue};
 use meshgate_core::sanitize::normal_form;
 
+use super::lines::take_line;
 use super::{EncodedRequest, EncodedResponse, MAX_INDEXED};
 use crate::h1::encode;
 
@@ -27,13 +28,10 @@ pub struct EditedHead<'a> {
 impl<'a> EditedHead<'a> {
     /// `end` is where the empty line of a message in normal form begins.
     fn new(message: &'a [u8], end: usize, is_named: impl Fn(&[u8]) -> bool) -> Self {
-        let (head, rest) = message.split_at_checked(end).unwrap_or_default();
-        let mut start = 0;
-        let mut lines =
-            memchr::memchr_iter(b'\n', head).filter_map(|end| head.get(std::mem::replace(&mut start, end + 1)..=end));
-        let first_line = lines.next().unwrap_or_default();
+        let (mut head, rest) = message.split_at_checked(end).unwrap_or_default();
+        let first_line = take_line(&mut head).unwrap_or_default();
         let (mut fields, mut kept) = (HeaderMap::new(), Vec::with_capacity(head.len()));
-        for line in lines {
+        while let Some(line) = take_line(&mut head) {
             let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
             if !is_named(name) {
                 kept.extend_from_slice(line);

@@ -2,30 +2,30 @@
 
 mod from_map;
 
-use std::mem::MaybeUninit;
 use std::ops::Range;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use http::{Method, request};
-use httparse::{Header, Status};
 use meshgate_core::sanitize::normal_form::{self, Treatment};
 use meshgate_core::sanitize::{Connection, UnverifiedProxyHeaders};
 
-use super::{Framing, Lines, MAX_INDEXED};
+use super::lines::{Field, Lines};
 use crate::HeaderCase;
 use crate::h1::framing::needs_length;
-use crate::h1::{Body, MAX_FIELDS, Refused, head};
+use crate::h1::{Body, Refused, head};
 
 /// Room for the forwarded headers, apart from the host.
 const FORWARDED_BYTES: usize = 160;
 
+/// The most input for which room is reserved at once. More is a large body, or other requests.
+const MAX_RESERVED: usize = 4096;
+
 /// A complete request that sanitizing accepts.
 #[derive(Debug)]
 pub struct IndexedRequest {
-    /// The head as the client sent it over HTTP/1.1, then the sanitized head, then the body.
+    /// The sanitized head, then the body, then the head as the client sent it over HTTP/1.1.
     bytes: Vec<u8>,
-    sanitized_at: usize,
-    body_at: usize,
+    body: Range<usize>,
     method: Method,
     host: String,
     /// The length of the path, with which the target begins.
@@ -70,31 +70,22 @@ struct Index {
     implicit: Option<UnverifiedProxyHeaders>,
 }
 
-/// A complete request head whose first line is in normal form.
-pub(super) struct NormalHead<'f, 'a> {
-    pub length: usize,
-    pub first_line: &'a [u8],
+/// A request line in normal form.
+pub(super) struct RequestLine<'a> {
     pub method: Method,
     pub target: &'a str,
     /// The length of the path, with which the target begins.
     pub path: usize,
-    pub fields: &'f [Header<'a>],
 }
 
-impl<'f, 'a> NormalHead<'f, 'a> {
+impl<'a> RequestLine<'a> {
     #[inline(always)]
-    pub(super) fn parse(input: &'a [u8], fields: &'f mut [MaybeUninit<Header<'a>>], max_head: usize) -> Option<Self> {
-        let mut parsed = httparse::Request::new(&mut []);
-        let Status::Complete(length) = parsed.parse_with_uninit_headers(input, fields).ok()? else { return None };
-        let (method, target) = (parsed.method?, parsed.path?);
-        let first_line = input.get(..method.len() + 1 + target.len() + " HTTP/1.1\r\n".len())?;
-        // httparse skips empty lines before a request.
-        if length > max_head.min(MAX_INDEXED) || input.first()? <= &b' ' || !first_line.ends_with(b" HTTP/1.1\r\n") {
-            return None;
-        }
-        let path = normal_form::path_length(target)?;
-        let method = Method::from_bytes(method.as_bytes()).ok().filter(|method| method != Method::CONNECT)?;
-        Some(NormalHead { length, first_line, method, target, path, fields: parsed.headers })
+    pub(super) fn parse(line: &'a [u8]) -> Option<Self> {
+        let line = line.strip_suffix(b" HTTP/1.1")?;
+        let (method, rest) = line.split_at_checked(line.iter().position(|byte| !byte.is_ascii_uppercase())?)?;
+        let method = Method::from_bytes(method).ok().filter(|method| method != Method::CONNECT)?;
+        let target = str::from_utf8(rest.strip_prefix(b" ")?).ok()?;
+        Some(RequestLine { method, target, path: normal_form::path_length(target)? })
     }
 }
 
@@ -103,43 +94,35 @@ impl IndexedRequest {
     /// [allow that](Connection::allows_normal_form).
     pub fn take(input: &mut BytesMut, connection: &Connection) -> Option<Self> {
         let request = IndexedRequest::parse(input, connection)?;
-        input.advance(request.sanitized_at + request.body_length());
+        input.advance(request.bytes.len() - request.body.start);
         Some(request)
     }
 
     fn parse(input: &[u8], connection: &Connection) -> Option<Self> {
-        let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
-        let NormalHead { length, first_line, method, target, path, fields } =
-            NormalHead::parse(input, &mut fields, connection.max_head)?;
-        let target_at = method.as_str().len() + 1..method.as_str().len() + 1 + target.len();
-
-        let mut output = Vec::with_capacity(2 * length + FORWARDED_BYTES);
-        output.extend_from_slice(input.get(..length)?);
-        output.extend_from_slice(first_line);
-        let mut lines = Lines { input, at: first_line.len(), output, last: 0, framing: Framing::default() };
+        let output = Vec::with_capacity(2 * input.len().min(MAX_RESERVED) + FORWARDED_BYTES);
+        let (mut lines, first_line) = Lines::begin(input, connection.max_head, output)?;
+        let RequestLine { method, target, path } = RequestLine::parse(first_line)?;
+        let target = method.as_str().len() + 1..method.as_str().len() + 1 + target.len();
+        lines.output.extend_from_slice(input.get(..first_line.len() + "\r\n".len())?);
         let mut index = Index { implicit: connection.implicit_mark(), ..Index::default() };
-        for field in fields {
-            index.add(field, &mut lines)?;
-            if index.implicit.is_some() {
-                lines.restore_case(field);
-            }
-        }
-        if !lines.is_at_end(length) || lines.framing.length.is_none() && needs_length(&method) {
+        let authority = index.add_all(&mut lines)?;
+        let (head, rest) = input.split_at_checked(lines.finish()?)?;
+        let Lines { output: mut bytes, body_length, closes, .. } = lines;
+        if body_length.is_none() && needs_length(&method) {
             return None;
         }
 
-        let Lines { output: mut bytes, framing, .. } = lines;
-        let body = input.get(length..)?.get(..framing.length.unwrap_or(0))?;
-        let authority = input.get(index.host.clone()?)?;
+        let content = rest.get(..body_length.unwrap_or(0))?;
         let host = normal_form::host(authority)?;
         if index.implicit.is_none() {
             connection.write_forwarded(authority, &mut bytes);
         }
         bytes.extend_from_slice(b"\r\n");
-        let body_at = bytes.len();
-        bytes.extend_from_slice(body);
-        let (sanitized_at, closes) = (length, framing.closes);
-        Some(IndexedRequest { bytes, sanitized_at, body_at, method, host, path, target: target_at, index, closes })
+        let body = bytes.len()..bytes.len() + content.len();
+        bytes.reserve_exact(content.len() + head.len());
+        bytes.extend_from_slice(content);
+        bytes.extend_from_slice(head);
+        Some(IndexedRequest { bytes, body, method, host, path, target, index, closes })
     }
 
     /// The method.
@@ -177,10 +160,6 @@ impl IndexedRequest {
         self.index.has_ingress_header
     }
 
-    fn body_length(&self) -> usize {
-        self.bytes.len() - self.body_at
-    }
-
     /// The sanitized request with its body, as it is written to a pod.
     #[inline]
     pub fn encoded(&self) -> EncodedRequest<'_> {
@@ -191,8 +170,8 @@ impl IndexedRequest {
             path,
             query: query.strip_prefix('?'),
             authorization: self.index.authorization.clone().and_then(|value| self.bytes.get(value)),
-            bytes: self.bytes.get(self.sanitized_at..).unwrap_or_default(),
-            body_length: self.body_length(),
+            bytes: self.bytes.get(..self.body.end).unwrap_or_default(),
+            body_length: self.body.len(),
             implicit: self.index.implicit,
         }
     }
@@ -208,30 +187,34 @@ impl IndexedRequest {
     /// The request was made [from a map](Self::from_map). The parser accepts every other head in normal form.
     pub fn to_parts(&self) -> Result<(Box<request::Parts>, Body), Refused> {
         let copy = |bytes: Option<&[u8]>| Bytes::copy_from_slice(bytes.unwrap_or_default());
-        let head = copy(self.bytes.get(..self.sanitized_at));
+        let head = copy(self.bytes.get(self.body.end..));
         let mut parts = head::request(&head, &|| false)?;
         if self.index.implicit.is_some() {
             parts.extensions.insert(HeaderCase::of(&head));
         }
-        Ok((parts, Body::whole(copy(self.bytes.get(self.body_at..)))))
+        Ok((parts, Body::whole(copy(self.bytes.get(self.body.clone())))))
     }
 }
 
 impl Index {
-    /// Copies and classifies a field. Returns `None` if the head is not in normal form.
+    /// Copies and classifies all fields, and returns the value of `Host`. Returns `None` if the head is not in normal form.
     #[inline(always)]
-    fn add(&mut self, field: &Header<'_>, lines: &mut Lines<'_>) -> Option<()> {
-        let value_at = lines.at + field.name.len() + ": ".len();
-        match lines.copy(field)? {
-            b"content-length" => lines.record_length(field.value)?,
-            b"connection" => lines.record_connection(field.value)?,
-            name => {
-                if !self.keeps(name, value_at..value_at + field.value.len())? {
-                    lines.remove();
-                }
+    fn add_all<'a>(&mut self, lines: &mut Lines<'a>) -> Option<&'a [u8]> {
+        let mut authority = None;
+        while !lines.is_at_end() {
+            let Field { name, value, value_at } = lines.copy()?;
+            match name {
+                b"content-length" => lines.record_length(value)?,
+                b"connection" => lines.record_connection(value)?,
+                _ if !self.keeps(name, value_at..value_at + value.len())? => lines.remove(),
+                b"host" => authority = Some(value),
+                _ => {}
+            }
+            if self.implicit.is_some() {
+                lines.restore_case();
             }
         }
-        Some(())
+        authority
     }
 
     /// Records a field, and returns whether the pod gets it. Returns `None` if the head is not in normal form.

@@ -1,16 +1,15 @@
 //! A pod's response, as the bytes that a client gets for it.
 
-use std::mem::MaybeUninit;
 use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Response, StatusCode};
-use httparse::{Header, ParserConfig, Status};
 use meshgate_core::sanitize::normal_form::{self, Treatment};
 
-use super::{EncodedRequest, Framing, Lines, MAX_INDEXED};
+use super::EncodedRequest;
+use super::lines::{Field, Lines};
 use crate::HeaderCase;
-use crate::h1::{MAX_FIELDS, date, encode, framing, head};
+use crate::h1::{date, encode, framing, head};
 
 /// Room for the headers that the proxy adds.
 const ADDED_BYTES: usize = 128;
@@ -48,48 +47,33 @@ impl EncodedResponse {
         request: &EncodedRequest<'_>,
         max_head: usize,
     ) -> Option<(Self, Persistence)> {
-        let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
-        let mut parsed = httparse::Response::new(&mut []);
-        let complete = ParserConfig::default().parse_response_with_uninit_headers(&mut parsed, input, &mut fields);
-        let Status::Complete(length) = complete.ok()? else { return None };
-        let status = StatusCode::from_u16(parsed.code?).ok()?;
-        let phrase = parsed.reason?;
-        let first_line = input.get(.."HTTP/1.1 200 \r\n".len() + phrase.len())?;
-        let is_usual = first_line.starts_with(b"HTTP/1.1 ")
-            && first_line.get("HTTP/1.1 200".len()) == Some(&b' ')
-            && first_line.ends_with(b"\r\n")
-            && (phrase.is_empty() || Some(phrase) == status.canonical_reason());
-        if !is_usual || length > max_head.min(MAX_INDEXED) || status.is_informational() {
-            return None;
-        }
-
-        let mut output = Vec::with_capacity(input.len() + ADDED_BYTES);
-        encode::status_line(status, None, &mut output);
-        let mut lines = Lines { input, at: first_line.len(), output, last: 0, framing: Framing::default() };
+        let (mut lines, first_line) = Lines::begin(input, max_head, Vec::with_capacity(input.len() + ADDED_BYTES))?;
+        let status = final_status(first_line)?;
+        encode::status_line(status, None, &mut lines.output);
         let mut summary = Summary::default();
         let is_implicit = request.implicit.is_some();
-        for field in &*parsed.headers {
-            summary.add(field, &mut lines)?;
+        while !lines.is_at_end() {
+            summary.add(&mut lines)?;
             if is_implicit {
-                lines.restore_case(field);
+                lines.restore_case();
             }
         }
-        let body = input.get(length..)?;
-        let is_whole = match lines.framing.length {
+        let body = input.get(lines.finish()?..)?;
+        let is_whole = match lines.body_length {
             // The encoder removes the length of a 204.
             Some(_) if status == StatusCode::NO_CONTENT => false,
             _ if !framing::has_body(&request.method, status) => body.is_empty(),
             declared => declared == Some(body.len()),
         };
-        if !is_whole || !lines.is_at_end(length) {
+        if !is_whole {
             return None;
         }
 
-        let Lines { output: mut bytes, framing, .. } = lines;
+        let Lines { output: mut bytes, closes, .. } = lines;
         let head_end = bytes.len();
         bytes.extend_from_slice(b"\r\n");
         bytes.extend_from_slice(body);
-        let persistence = Persistence { closes: framing.closes, timeout: summary.timeout };
+        let persistence = Persistence { closes, timeout: summary.timeout };
         Some((EncodedResponse { bytes, head_end, has_date: summary.has_date, is_implicit, status }, persistence))
     }
 
@@ -153,16 +137,26 @@ impl EncodedResponse {
     }
 }
 
+/// The status in a status line of HTTP/1.1, if it is final and has its usual reason phrase or none.
+#[inline(always)]
+fn final_status(line: &[u8]) -> Option<StatusCode> {
+    let (code, phrase) = line.strip_prefix(b"HTTP/1.1 ")?.split_at_checked("200".len())?;
+    let status = StatusCode::from_bytes(code).ok().filter(|status| !status.is_informational())?;
+    let phrase = phrase.strip_prefix(b" ")?;
+    (phrase.is_empty() || Some(phrase) == status.canonical_reason().map(str::as_bytes)).then_some(status)
+}
+
 impl Summary {
     /// Copies and classifies a field. Returns `None` if the head is not in normal form.
     #[inline(always)]
-    fn add(&mut self, field: &Header<'_>, lines: &mut Lines<'_>) -> Option<()> {
-        match lines.copy(field)? {
-            b"content-length" => return lines.record_length(field.value),
-            b"connection" => return lines.record_connection(field.value),
+    fn add(&mut self, lines: &mut Lines<'_>) -> Option<()> {
+        let Field { name, value, .. } = lines.copy()?;
+        match name {
+            b"content-length" => return lines.record_length(value),
+            b"connection" => return lines.record_connection(value),
             b"keep-alive" => {
                 lines.remove();
-                self.timeout = framing::keep_alive_timeout(field.value);
+                self.timeout = framing::keep_alive_timeout(value);
             }
             b"date" => self.has_date = true,
             name if normal_form::response_field(name) != Treatment::Keep => return None,

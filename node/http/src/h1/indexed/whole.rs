@@ -3,20 +3,22 @@
 //! A peer may be compromised, so the receiver checks each message again. One that is not in normal form is parsed into a
 //! map, and is then treated like a message that has arrived as a map.
 
-use std::mem::MaybeUninit;
-
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full};
-use meshgate_core::sanitize::normal_form::{self, Treatment, is_lowered, lower_name};
+use meshgate_core::sanitize::normal_form::{self, Treatment};
 use meshgate_core::sanitize::{Inspection, UnverifiedProxyHeaders};
 
-use super::request::NormalHead;
-use super::{EncodedRequest, EncodedResponse, MAX_INDEXED, normal_line};
+use super::lines::{Field, Lines};
+use super::request::RequestLine;
+use super::{EncodedRequest, EncodedResponse, MAX_INDEXED};
 use crate::h1::framing::{Framing, HeaderSummary};
 use crate::h1::head::{self, Scan};
-use crate::h1::{MAX_FIELDS, Reply, framing};
+use crate::h1::{Reply, framing};
 use crate::{Body, HeaderCase};
+
+/// Room for most lines.
+const LINE_BYTES: usize = 1024;
 
 /// Bytes that should be one sanitized HTTP/1.1 request with its body. They are not checked yet.
 #[derive(Debug)]
@@ -43,21 +45,16 @@ impl WholeRequest {
         WholeRequest { bytes, implicit: Some(UnverifiedProxyHeaders::new(Inspection::Nothing)) }
     }
 
-    /// Returns `None` unless the bytes are exactly one request in normal form. Only a request on an implicit route may
-    /// have capitals in its names.
+    /// Returns `None` unless the bytes are exactly one request in normal form. Its names may have any case.
     pub fn check(&self) -> Option<EncodedRequest<'_>> {
         let bytes = &self.bytes[..];
-        let mut fields = [const { MaybeUninit::uninit() }; MAX_FIELDS];
-        let head = NormalHead::parse(bytes, &mut fields, MAX_INDEXED)?;
-        let (mut at, mut host, mut length, mut authorization) = (head.first_line.len(), None, None, None);
-        let mut lowered = Vec::new();
-        for field in head.fields {
-            at += normal_line(bytes, at, field)?.len();
-            let mut name = field.name.as_bytes();
-            if self.implicit.is_some() {
-                name.clone_into(&mut lowered);
-                name = lower_name(&mut lowered).then_some(&lowered)?;
-            }
+        let (mut lines, first_line) = Lines::begin(bytes, MAX_INDEXED, Vec::with_capacity(LINE_BYTES))?;
+        let head = RequestLine::parse(first_line)?;
+        let (mut host, mut length, mut authorization) = (None, None, None);
+        while !lines.is_at_end() {
+            // Each copy serves only to classify its name.
+            lines.remove();
+            let Field { name, value, .. } = lines.copy()?;
             let only = match name {
                 b"host" => &mut host,
                 b"content-length" => &mut length,
@@ -65,11 +62,11 @@ impl WholeRequest {
                 name if self.may_have(name) => continue,
                 _ => return None,
             };
-            if only.replace(field.value).is_some() {
+            if only.replace(value).is_some() {
                 return None;
             }
         }
-        let body = bytes.get(at..)?.strip_prefix(b"\r\n")?;
+        let body = bytes.get(lines.finish()?..)?;
         let is_framed = match length {
             Some(length) => framing::parse_length(length) == Some(body.len() as u64),
             None => body.is_empty() && !framing::needs_length(&head.method),
@@ -92,7 +89,7 @@ impl WholeRequest {
     fn may_have(&self, name: &[u8]) -> bool {
         match self.implicit {
             Some(_) => normal_form::implicit_request_field(name) == Treatment::Keep,
-            None => is_lowered(name) && normal_form::request_field(name) != Treatment::Inspect,
+            None => normal_form::request_field(name) != Treatment::Inspect,
         }
     }
 

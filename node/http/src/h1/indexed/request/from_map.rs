@@ -4,8 +4,9 @@ use http::header::COOKIE;
 use http::{HeaderMap, Method, Version, request};
 use meshgate_core::sanitize::{Connection, normal_form};
 
-use super::{Index, IndexedRequest, MAX_INDEXED};
+use super::{Index, IndexedRequest};
 use crate::h1::framing::needs_length;
+use crate::h1::indexed::MAX_INDEXED;
 use crate::h1::{MAX_FIELDS, encode};
 
 /// Room for the request line, `Host` and the forwarded headers.
@@ -46,8 +47,7 @@ impl IndexedRequest {
         connection.write_forwarded(authority, &mut bytes);
         bytes.extend_from_slice(b"\r\n");
         Some(IndexedRequest {
-            sanitized_at: 0,
-            body_at: bytes.len(),
+            body: bytes.len()..bytes.len(),
             bytes,
             method: head.method.clone(),
             host,
