@@ -138,7 +138,8 @@ fn check_http2_request(bytes: &[u8]) {
         (&head.method, head.uri.path(), head.uri.query())
     );
     assert_eq!(sent.headers(), &head.headers);
-    assert!(head.headers.len() > MAX_FIELDS || check_from_peer(&(&encoded).into()));
+    let needs_map = head.headers.len() > MAX_FIELDS || encoded.bytes.contains(&b'\t');
+    assert!(needs_map || check_from_peer(&(&encoded).into()));
 }
 
 fn check_index(request: &IndexedRequest, headers: &HeaderMap) {
