@@ -53,8 +53,8 @@ pub struct TunnelProbe {
 }
 
 impl Tunnel {
-    /// Sends packets of full size to the peer on `node`, and finds the largest size that arrives if those do not.
-    /// Returns what it knows after [`PROBE_TIMEOUT`] at the latest.
+    /// Sends packets of [full size](TunnelProbe::full_bytes) to the peer on `node`. If they are lost, finds the largest size
+    /// that arrives. Returns what it knows after [`PROBE_TIMEOUT`] at the latest.
     pub async fn probe(&self, node: &NodeName) -> TunnelProbe {
         let mut found = TunnelProbe::default();
         let outcome = timeout_at(Instant::now() + PROBE_TIMEOUT, self.measure(node, &mut found)).await;

@@ -9,10 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
-use super::send_order::SendOrder;
+use super::send_order::{SendOrder, URGENT, Write};
 use super::window::MAX_STREAMS;
 
-/// Smaller writes are left out, which spares short requests the work.
+/// A smaller write does not make its stream busy.
 const MIN_WRITE: usize = 1024;
 /// A stream with fewer bytes on their way counts in part. It is about what a new TCP connection may send at once.
 const FULL_STREAM: u64 = 16 * 1024;
@@ -62,13 +62,21 @@ pub(crate) struct Position {
     priority: i32,
 }
 
+impl Position {
+    /// Whether the stream's last write had to queue behind others.
+    pub(crate) fn has_rank(&self) -> bool {
+        self.priority != URGENT
+    }
+}
+
 impl Backlog {
-    /// Returns the priority for the next write of the stream with this number, if it differs from the last one.
+    /// Returns the priority for a stream's next write, if it differs from the last one.
     #[inline]
-    pub(crate) fn prioritize(&self, position: &mut Position, stream: u64, bytes: usize) -> Option<i32> {
-        let writes = self.writes.lock();
-        let start = position.end.max(writes.served);
-        let priority = writes.order.priority(writes.served, start..start + bytes as u64, stream);
+    pub(crate) fn prioritize(&self, position: &mut Position, bytes: usize) -> Option<i32> {
+        let writes = &mut *self.writes.lock();
+        let behind = position.end.saturating_sub(writes.served);
+        let streams = writes.streams.len() as u64 + u64::from(behind == 0);
+        let priority = writes.order.assign(Write { bytes: bytes as u64, behind, streams });
         (std::mem::replace(&mut position.priority, priority) != priority).then_some(priority)
     }
 
@@ -127,7 +135,7 @@ impl Backlog {
         match writes.streams.back() {
             // This write may be so new that quinn has not seen it, and then its rank still counts.
             Some(longest) => writes.serve_up_to(longest.end),
-            None => writes.order.restart(writes.served),
+            None => writes.order = SendOrder::default(),
         }
     }
 }
@@ -206,9 +214,9 @@ mod tests {
     }
 
     /// Makes the first write of a stream, and returns its priority.
-    fn write(backlog: &Backlog, stream: u64, bytes: usize) -> i32 {
+    fn write(backlog: &Backlog, bytes: usize) -> i32 {
         let mut position = Position::default();
-        backlog.prioritize(&mut position, stream, bytes);
+        backlog.prioritize(&mut position, bytes);
         backlog.add(&mut position, bytes);
         position.priority
     }
@@ -216,20 +224,29 @@ mod tests {
     #[test]
     fn streams_send_one_after_another_and_the_shortest_first() {
         let backlog = with_window();
-        let [long, first, second, small] =
-            [(0, 4 * LARGE), (1, LARGE), (2, LARGE), (3, 128)].map(|(stream, bytes)| write(&backlog, stream, bytes));
+        let [long, first, second, small] = [4 * LARGE, LARGE, LARGE, 128].map(|bytes| write(&backlog, bytes));
         assert!(small > first && first > second && second > long);
     }
 
     #[test]
     fn streams_take_turns_in_a_long_queue_and_a_small_message_still_goes_first() {
         let backlog = with_window();
-        let [first, second, small] =
-            [(0, 30 * LARGE), (1, 20 * LARGE), (2, 128)].map(|(stream, bytes)| write(&backlog, stream, bytes));
+        let [first, second, small] = [30 * LARGE, 20 * LARGE, 128].map(|bytes| write(&backlog, bytes));
         assert!(small > first && first == second);
         backlog.acknowledge(49 * LARGE as u64, false);
         backlog.set_window(LARGE as u64);
-        assert!(write(&backlog, 3, LARGE) <= first);
+        assert!(write(&backlog, LARGE) <= first);
+    }
+
+    #[test]
+    fn a_stream_whose_write_is_blocked_gets_its_turns() {
+        let backlog = with_window();
+        let mut blocked = Position::default();
+        backlog.prioritize(&mut blocked, 4 * LARGE);
+        backlog.add(&mut blocked, 4 * LARGE);
+        backlog.prioritize(&mut blocked, LARGE);
+        backlog.set_window(1200);
+        assert_eq!(write(&backlog, LARGE), blocked.priority);
     }
 
     #[test]
@@ -237,10 +254,10 @@ mod tests {
         for (download, bytes) in [4 * LARGE, 30 * LARGE].into_iter().flat_map(|it| [(it, 500), (it, 4096), (it, LARGE)])
         {
             let backlog = with_window();
-            let waiting = write(&backlog, 0, download);
+            let waiting = write(&backlog, download);
             let limit = 4 * download / bytes;
-            let overtaking = (1..=limit as u64).take_while(|stream| {
-                let priority = write(&backlog, *stream, bytes);
+            let overtaking = (0..limit).take_while(|_| {
+                let priority = write(&backlog, bytes);
                 backlog.acknowledge(bytes as u64, false);
                 backlog.set_window(LARGE as u64);
                 priority > waiting

@@ -34,7 +34,7 @@ use crate::{TunnelConfig, TunnelError};
 const LOG: &str = "meshgate_tunnel::tcp";
 
 /// The largest packet, in bytes.
-const MAX_PACKET: usize = COMMON_MTU as usize;
+const MAX_TCP_PACKET: usize = COMMON_MTU as usize;
 /// ALPN protocol of the outer TLS connection.
 pub(crate) const TCP_ALPN: &[u8] = b"meshgate-tunnel-tcp/1";
 /// Capacity of the packet queue in each direction.
@@ -182,7 +182,7 @@ async fn read(mut stream: impl AsyncRead + Unpin, mut buffer: BytesMut, received
                 return Ok(());
             }
         }
-        buffer.reserve(QUEUE * MAX_PACKET / 4);
+        buffer.reserve(QUEUE * MAX_TCP_PACKET / 4);
         if stream.read_buf(&mut buffer).await? == 0 {
             return Ok(());
         }
@@ -192,7 +192,7 @@ async fn read(mut stream: impl AsyncRead + Unpin, mut buffer: BytesMut, received
 /// Splits the next complete packet off the buffer.
 fn take(buffer: &mut BytesMut) -> io::Result<Option<Bytes>> {
     let Some(length) = buffer.get(..LENGTH).map(|mut length| usize::from(length.get_u16())) else { return Ok(None) };
-    if length == 0 || length > MAX_PACKET {
+    if length == 0 || length > MAX_TCP_PACKET {
         return Err(io::Error::new(io::ErrorKind::InvalidData, format!("invalid packet length {length}")));
     }
     if buffer.len() < LENGTH + length {
@@ -208,7 +208,7 @@ async fn write(mut stream: impl AsyncWrite + Unpin, mut outgoing: Receiver<Bytes
     while outgoing.recv_many(&mut packets, QUEUE).await > 0 {
         buffer.clear();
         for packet in packets.drain(..) {
-            // `MAX_PACKET` fits in a `u16`.
+            // `MAX_TCP_PACKET` fits in a `u16`.
             buffer.put_u16(u16::try_from(packet.len()).unwrap_or(u16::MAX));
             buffer.put_slice(&packet);
         }
@@ -307,7 +307,7 @@ mod tests {
         buffer.extend_from_slice(&[0]);
         assert!(take(&mut buffer).is_err(), "an empty packet");
         let mut buffer = BytesMut::new();
-        buffer.put_u16(u16::try_from(MAX_PACKET).unwrap() + 1);
+        buffer.put_u16(u16::try_from(MAX_TCP_PACKET).unwrap() + 1);
         assert!(take(&mut buffer).is_err(), "a packet that QUIC would never send");
     }
 }

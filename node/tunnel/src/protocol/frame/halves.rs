@@ -90,8 +90,13 @@ impl SendHalf {
     /// Dropping a quinn stream finishes and releases it in one step.
     #[inline]
     pub(super) fn finish(self) {
-        if let SendHalf::Resumable(stream) = self {
-            stream.finish();
+        match self {
+            // The end would otherwise be sent with the rank of the last write, which may be from before ranks restarted.
+            SendHalf::Quic { stream, backlog, mut position } if position.has_rank() => {
+                prioritize(&stream, &backlog, &mut position, 0);
+            }
+            SendHalf::Quic { .. } => {}
+            SendHalf::Resumable(stream) => stream.finish(),
         }
     }
 
@@ -120,7 +125,7 @@ impl SendHalf {
 /// Gives a stream the priority for a write of this many bytes.
 #[inline]
 fn prioritize(stream: &SendStream, backlog: &Backlog, position: &mut Position, bytes: usize) {
-    if let Some(priority) = backlog.prioritize(position, stream.id().index(), bytes) {
+    if let Some(priority) = backlog.prioritize(position, bytes) {
         // The write reports a stream that is closed.
         let _ = stream.set_priority(priority);
     }
