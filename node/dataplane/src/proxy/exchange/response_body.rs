@@ -10,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use http::{StatusCode, Version};
 use http_body::{Body, Frame, SizeHint};
+use http_body_util::{BodyExt as _, Full};
 use meshgate_core::sanitize;
 use meshgate_http::BodyError;
 use meshgate_http::h1::ServerBody;
@@ -108,10 +109,18 @@ impl BodyLimits {
 }
 
 impl ResponseBody {
-    /// The body of a local reply, or a complete one from the short path.
+    /// The body of a local reply.
     pub(crate) fn local(bytes: Bytes, exchange: Box<Exchange>) -> Self {
         let mut body = ResponseBody::none();
         (body.inner, body.exchange) = (BodySource::Own(bytes), Some(exchange));
+        body
+    }
+
+    /// A backend's body that has arrived as a whole. If it is empty, the exchange ends at once.
+    pub(crate) fn whole(bytes: Bytes, exchange: Box<Exchange>) -> Self {
+        let mut body = ResponseBody::none();
+        body.exchange = (!bytes.is_empty()).then_some(exchange);
+        body.inner = BodySource::Remote(Full::new(bytes).map_err(|never| match never {}).boxed_unsync());
         body
     }
 

@@ -51,3 +51,17 @@ fn overwrite(connection: &ConnectionInfo, headers: &mut HeaderMap) {
         headers.extend(host.map(|host| (ORIGINAL_HOST, host)));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use meshgate_core::sanitize::normal_form::is_set_for_ingress;
+
+    use super::*;
+
+    #[test]
+    fn the_short_path_knows_every_header_that_an_ingress_replaces() {
+        for name in [REAL_IP, SCHEME, FORWARDED_SCHEME, ORIGINAL_FOR, ORIGINAL_HOST] {
+            assert!(is_set_for_ingress(name.as_ref()), "{name}");
+        }
+    }
+}

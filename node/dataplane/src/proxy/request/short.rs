@@ -138,7 +138,7 @@ pub(crate) async fn serve_http2(
         Some(Served::Encoded(response, exchange)) => {
             backoff.record_hit();
             match response.into_response() {
-                Some(response) => response.map(|body| ResponseBody::local(body, exchange)),
+                Some(response) => response.map(|body| ResponseBody::whole(body, exchange)),
                 None => send_local_reply(local.context(), exchange, &local_reply::RESPONSE_REFUSED),
             }
         }
