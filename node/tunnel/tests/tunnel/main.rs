@@ -350,14 +350,15 @@ impl Talk {
 
 #[tokio::test]
 async fn streams_beyond_a_full_connection_wait_for_a_slow_dial() {
-    // While dials fail, a pause of the relay makes the peer unreachable, so no other heavy test may run meanwhile.
-    let _cores = reserve_cores(usize::MAX);
+    let _cores = reserve_cores(1);
     let mesh = Mesh::of(&["a"]).await;
     let receiver = mesh.join("b").await;
     let relay = relay::Relay::before(receiver.listen, true).await;
     relay.refuse_tcp();
     mesh.introduce(&[("b", relay.address)]);
     eventually("they are connected", || mesh.tunnel("a").alive(&"b".into())).await;
+    // The dialler counts as connected before its last handshake packet has passed the relay, which must not drop that one.
+    let _first = Talk::begin(mesh.tunnel("a")).await;
     relay.drop_handshakes(true);
     let recovery = async {
         tokio::time::sleep(Duration::from_secs(2)).await;
