@@ -138,7 +138,9 @@ fn check_http2_request(bytes: &[u8]) {
         (&head.method, head.uri.path(), head.uri.query())
     );
     assert_eq!(sent.headers(), &head.headers);
-    let needs_map = head.headers.len() > MAX_FIELDS || encoded.bytes.contains(&b'\t');
+    let needs_map = head.headers.len() > MAX_FIELDS
+        || encoded.bytes.contains(&b'\t')
+        || !head.method.as_str().bytes().all(|byte| byte.is_ascii_uppercase());
     assert!(needs_map || check_from_peer(&(&encoded).into()));
 }
 
