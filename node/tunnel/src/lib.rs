@@ -61,7 +61,9 @@ pub use protocol::header::{ClientConnection, StreamHeader, StreamPrincipal, Stre
 pub use runner::TunnelRunner;
 pub use socket::shared_socket::shared_quic_socket;
 pub use stream_id::{ConnectionName, StreamIdCell, StreamName};
-pub use types::{PeerDirectory, Transport, TunnelConfig, TunnelError, TunnelFailure, TunnelFailureKind, TunnelStats};
+pub use types::{
+    PeerDirectory, RequestFailure, Transport, TunnelConfig, TunnelError, TunnelFailure, TunnelFailureKind, TunnelStats,
+};
 pub use worker::TunnelWorker;
 
 #[cfg(test)]

@@ -40,6 +40,22 @@ pub struct TunnelFailure {
     pub accepted: bool,
 }
 
+/// Why an HTTP request got no response through a tunnel.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RequestFailure {
+    /// The failure.
+    pub failure: TunnelFailure,
+    /// The code with which the pod has reset its HTTP/2 stream, if that is the cause.
+    pub reset_code: Option<u32>,
+}
+
+impl From<TunnelFailure> for RequestFailure {
+    fn from(failure: TunnelFailure) -> Self {
+        RequestFailure { failure, reset_code: None }
+    }
+}
+
 /// The cause of a [`TunnelFailure`].
 #[derive(Debug, thiserror::Error)]
 pub enum TunnelFailureKind {

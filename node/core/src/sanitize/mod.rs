@@ -25,7 +25,9 @@ pub(crate) use hops::address as forwarded_address;
 pub use hops::{Cidr, client_address};
 pub(crate) use inspection::PROXY_HEADERS;
 pub use inspection::{Inspection, UnverifiedProxyHeaders, request_trailers};
-pub use response::{implicit_response, implicit_response_trailers, interim, response, response_within, trailers};
+pub use response::{
+    implicit_response, implicit_response_trailers, interim, response, response_trailers, response_within, trailers,
+};
 
 /// The maximum number of headers in a message. More cause a 431, or a 502 if they come from a backend. All `Cookie`
 /// lines count as one, and so do all `Set-Cookie` lines. An implicit route has only [`HEADER_LINES`].

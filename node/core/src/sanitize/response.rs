@@ -1,6 +1,6 @@
 //! Sanitizes responses and trailers.
 
-use http::header::{CONNECTION, CONTENT_LENGTH, TRAILER, UPGRADE};
+use http::header::{AUTHORIZATION, CONNECTION, CONTENT_LENGTH, COOKIE, TRAILER, UPGRADE};
 use http::{HeaderMap, HeaderValue, StatusCode, response};
 
 use super::headers::HeaderScan;
@@ -71,6 +71,16 @@ pub fn trailers(fields: &mut HeaderMap) {
     const HEAD_ONLY: [&str; 4] = ["content-encoding", "content-range", "set-cookie", "www-authenticate"];
     headers::strip(fields, &[], Inspection::Everything);
     remove_where(fields, |name| headers::is_end_to_end(name) || HEAD_ONLY.contains(&name.as_str()));
+}
+
+/// Like [`trailers`], for a response. The trailers of a gRPC call are its metadata, so they keep credentials, cookies
+/// and the fields that HTTP allows only in a head.
+pub fn response_trailers(fields: &mut HeaderMap) {
+    if !fields.contains_key("grpc-status") {
+        return trailers(fields);
+    }
+    headers::strip(fields, &[], Inspection::Everything);
+    remove_where(fields, |name| headers::is_end_to_end(name) && name != AUTHORIZATION && name != COOKIE);
 }
 
 /// Like [`trailers`], for a response on an implicit route: only framing and hop-by-hop fields are removed.

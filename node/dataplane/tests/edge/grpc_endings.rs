@@ -9,7 +9,7 @@ use crate::grpc::{answer, call, grpc_route};
 use crate::h2c::{Pod, connect, exactly, next, send};
 use crate::paths::Way;
 use crate::resources::{filtered, prefix};
-use crate::serving::serving;
+use crate::serving::{Serving, serving};
 
 pub async fn final_status(mut body: RecvStream) -> String {
     while let Some(piece) = next(&mut body).await {
@@ -81,6 +81,90 @@ async fn a_pods_reset_keeps_its_code() {
         exactly(&mut body, 4).await;
         send(&mut stream, Bytes::from_static(b"x"), false).await;
         assert_eq!(next(&mut body).await.unwrap().unwrap_err().reason(), Some(Reason::CANCEL), "{}", way.name);
+        way.end().await;
+    }
+}
+
+/// The names of trailers that only gRPC allows.
+const METADATA: [&str; 4] = ["authorization", "cookie", "set-cookie", "www-authenticate"];
+
+/// A pod that resets its stream with the code in the query, or else sends trailers. Unless the path is `/early`, it first
+/// sends four bytes, whose length it declares for `/sized`, and waits for the request's body.
+async fn ending_pod() -> Serving {
+    serving(|socket| async move {
+        let mut connection = h2::server::handshake(socket).await.unwrap();
+        while let Some(Ok((request, mut respond))) = connection.accept().await {
+            tokio::spawn(async move {
+                let reason = request.uri().query().map(|code| Reason::from(code.parse::<u32>().unwrap()));
+                let head = match request.uri().path() {
+                    "/early" => return respond.send_reset(reason.unwrap()),
+                    "/sized" => http::Response::builder().header("content-length", 4),
+                    _ => http::Response::builder().header("content-type", "application/grpc"),
+                };
+                let mut stream = respond.send_response(head.body(()).unwrap(), false).unwrap();
+                stream.send_data(Bytes::from_static(b"body"), false).unwrap();
+                request.into_body().data().await;
+                let names = METADATA.into_iter().chain(["grpc-status", "x-meshgate-via"]);
+                match reason {
+                    Some(reason) => stream.send_reset(reason),
+                    None => {
+                        stream.send_trailers(names.map(|name| (name.parse().unwrap(), 0.into())).collect()).unwrap()
+                    }
+                }
+            });
+        }
+    })
+    .await
+}
+
+/// Calls [`ending_pod`], and returns the rest of the response after its four bytes.
+async fn after_the_bytes(way: &Way, target: &str) -> RecvStream {
+    let (response, mut stream) = connect(way.address).await.send_request(call(target), false).unwrap();
+    let mut body = answer(response).await.into_body();
+    exactly(&mut body, 4).await;
+    stream.send_data(Bytes::from_static(b"x"), true).unwrap();
+    body
+}
+
+#[tokio::test]
+async fn a_reset_that_is_not_passed_on_gives_the_status_of_a_direct_call() {
+    let pod = ending_pod().await;
+    for way in Way::all(pod.address, AppProtocol::H2c).await {
+        let reset_with = async |reason: Reason| after_the_bytes(&way, &format!("/?{}", u32::from(reason))).await;
+        let error = next(&mut reset_with(Reason::NO_ERROR).await).await.unwrap().unwrap_err();
+        assert_eq!(error.reason(), Some(Reason::INTERNAL_ERROR), "{}", way.name);
+        assert_eq!(final_status(reset_with(Reason::REFUSED_STREAM).await).await, "14", "{}", way.name);
+        for (reason, status) in
+            [(Reason::INTERNAL_ERROR, "13"), (Reason::CANCEL, "1"), (Reason::ENHANCE_YOUR_CALM, "8")]
+        {
+            let request = call(&format!("/early?{}", u32::from(reason)));
+            let response = answer(connect(way.address).await.send_request(request, true).unwrap().0).await;
+            assert_eq!(response.headers()["grpc-status"], status, "{}: {reason:?}", way.name);
+        }
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn a_reset_after_the_declared_length_is_recorded_as_a_failure() {
+    let pod = ending_pod().await;
+    for way in Way::all(pod.address, AppProtocol::H2c).await {
+        assert!(next(&mut after_the_bytes(&way, "/sized?2").await).await.unwrap().is_err());
+        assert!(way.mesh.metrics().contains("\"upstream_broken\""), "{}", way.name);
+        way.end().await;
+    }
+}
+
+#[tokio::test]
+async fn trailing_metadata_keeps_credentials_but_no_header_of_the_mesh() {
+    let pod = ending_pod().await;
+    for way in Way::all(pod.address, AppProtocol::H2c).await {
+        let mut rest = after_the_bytes(&way, "/").await;
+        assert!(next(&mut rest).await.is_none());
+        let trailers = rest.trailers().await.unwrap().unwrap();
+        assert!(METADATA.iter().all(|name| trailers.contains_key(*name)), "{trailers:?}");
+        assert!(!trailers.contains_key("x-meshgate-via"));
+        drop(rest);
         way.end().await;
     }
 }

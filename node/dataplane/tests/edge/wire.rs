@@ -178,8 +178,9 @@ impl Remote for Sender {
         header: StreamHeader,
         request: &'a EncodedRequest<'a>,
         interim: &'a Interim,
+        is_pod_gone: Option<Box<dyn Fn() -> bool + Send + Sync>>,
     ) -> BoxFuture<'a, Result<Reply<Body>, RemoteError>> {
-        self.on_worker().send_encoded(node, header, request, interim)
+        self.on_worker().send_encoded(node, header, request, interim, is_pod_gone)
     }
 
     fn send<'a>(

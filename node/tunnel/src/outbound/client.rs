@@ -26,7 +26,7 @@ use crate::protocol::frame::{
     ABANDONED, CLIENT_GONE, FrameReader, FrameWriter, FramedBody, Incoming, Kind, MALFORMED, StreamError, TIMED_OUT,
 };
 use crate::protocol::options::{Framing, StreamOptions};
-use crate::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
+use crate::{RequestFailure, StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
 
 impl Tunnel {
     /// Sends a request to the endpoint on `node`.
@@ -41,26 +41,24 @@ impl Tunnel {
         head: &request::Parts,
         body: AttemptBody,
     ) -> Result<Response<Body>, TunnelFailure> {
-        self.exchange(node, header, head, body, None)
-            .await
-            .inspect_err(|failure| self.shared.metrics.failed(node, &failure.kind))
+        self.request(node, header, head, body, None).await.map_err(|failed| failed.failure)
     }
 
-    /// Like [`Tunnel::http`], but the exchange outlives its QUIC connection if both peers
-    /// [resume streams](Tunnel::set_resume_timeout). That costs a round trip before the request is sent.
+    /// Like [`Tunnel::http`], with the code of a reset.
     ///
+    /// With `is_pod_gone`, the exchange outlives its QUIC connection if both peers
+    /// [resume streams](Tunnel::set_resume_timeout). That costs a round trip before the request is sent.
     /// An exchange without a connection stops waiting once `is_pod_gone` returns true.
-    pub async fn http_resumable(
+    pub async fn request(
         &self,
         node: &NodeName,
         header: StreamHeader,
         head: &request::Parts,
         body: AttemptBody,
-        is_pod_gone: impl Fn() -> bool + Send + Sync + 'static,
-    ) -> Result<Response<Body>, TunnelFailure> {
-        let is_pod_gone: IsPodGone = Arc::new(is_pod_gone);
-        let result = self.exchange(node, header, head, body, Some(is_pod_gone)).await;
-        result.inspect_err(|failure| self.shared.metrics.failed(node, &failure.kind))
+        is_pod_gone: Option<Box<dyn Fn() -> bool + Send + Sync>>,
+    ) -> Result<Response<Body>, RequestFailure> {
+        let result = self.exchange(node, header, head, body, is_pod_gone.map(Arc::from)).await;
+        result.inspect_err(|failed| self.shared.metrics.failed(node, &failed.failure.kind))
     }
 
     async fn exchange(
@@ -70,7 +68,7 @@ impl Tunnel {
         head: &request::Parts,
         mut body: AttemptBody,
         resumes_until: Option<IsPodGone>,
-    ) -> Result<Response<Body>, TunnelFailure> {
+    ) -> Result<Response<Body>, RequestFailure> {
         let opened = match resumes_until {
             None => self.open(node, Class::Http, Some(&header)).await.map(RequestStream::from),
             Some(is_pod_gone) => Box::pin(self.open_resumable(node, &header, is_pod_gone)).await,
@@ -108,7 +106,10 @@ impl Tunnel {
             }
             respond(reader, slot, upload, interim.as_ref()).await
         };
-        responded.map_err(failure_after_acceptance)
+        responded.map_err(|error| {
+            let reset_code = if let StreamError::UpstreamReset(code) = error { Some(code) } else { None };
+            RequestFailure { failure: failure_after_acceptance(error), reset_code }
+        })
     }
 }
 

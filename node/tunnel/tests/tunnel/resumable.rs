@@ -49,8 +49,14 @@ impl Pair {
         let body = full(bytes.to_vec());
         let node = "b".into();
         let head = head("POST", path);
-        let sent = self.mesh.tunnel("a").http_resumable(&node, to_port(port), &head, body.attempt().unwrap(), || false);
-        timeout(LONG, sent).await.unwrap()
+        let sent = self.mesh.tunnel("a").request(
+            &node,
+            to_port(port),
+            &head,
+            body.attempt().unwrap(),
+            Some(Box::new(|| false)),
+        );
+        timeout(LONG, sent).await.unwrap().map_err(|failed| failed.failure)
     }
 
     fn requests(&self) -> usize {

@@ -7,6 +7,7 @@ mod web;
 use std::time::Duration;
 
 use bytes::Bytes;
+use h2::Reason;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode};
 use meshgate_core::snapshot::Timeouts;
@@ -23,6 +24,26 @@ const GRPC_MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 
 /// The gRPC status of a request that exceeds a rate limit or a size limit.
 const RESOURCE_EXHAUSTED: u16 = 8;
+
+/// The message of a call whose pod has reset its stream.
+pub(super) const RESET_MESSAGE: &str = "the backend reset the stream";
+
+/// The extension of a local reply to a request whose pod has reset its stream with this code.
+#[derive(Clone, Copy)]
+pub(crate) struct PodReset(pub u32);
+
+impl PodReset {
+    /// The status that a gRPC client reports for the reset, by gRPC's specification for HTTP/2.
+    pub(super) fn grpc_code(self) -> u16 {
+        match Reason::from(self.0) {
+            Reason::CANCEL => 1,
+            Reason::INADEQUATE_SECURITY => 7,
+            Reason::ENHANCE_YOUR_CALM => RESOURCE_EXHAUSTED,
+            Reason::REFUSED_STREAM => 14,
+            _ => 13,
+        }
+    }
+}
 
 /// The gRPC variant that a content type names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,12 +130,9 @@ pub(crate) fn is_trailers_only(response: &Response<ResponseBody>) -> bool {
     http_body::Body::is_end_stream(response.body()) && response.headers().contains_key(GRPC_STATUS)
 }
 
-/// The trailers that end a call after its response head, where a local reply would have had `status`.
-pub(super) fn failure_trailers(status: StatusCode, message: &'static str) -> HeaderMap {
-    HeaderMap::from_iter([
-        (GRPC_STATUS, HeaderValue::from(grpc_code(status))),
-        (GRPC_MESSAGE, HeaderValue::from_static(message)),
-    ])
+/// The trailers that end a call after its response head.
+pub(super) fn failure_trailers(code: u16, message: &'static str) -> HeaderMap {
+    HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(code)), (GRPC_MESSAGE, HeaderValue::from_static(message))])
 }
 
 /// Converts a local error reply into a gRPC status. A backend's response gets a status only if it is cut short.
@@ -128,11 +146,15 @@ pub(crate) fn to_grpc_reply(call: GrpcProtocol, mut response: Response<ResponseB
         }
         return response;
     }
-    let code =
-        if response.body().local_reason() == Some("rate_limited") { RESOURCE_EXHAUSTED } else { grpc_code(status) };
+    let reset = response.extensions().get::<PodReset>().copied();
+    let code = match reset {
+        Some(reset) => reset.grpc_code(),
+        None if response.body().local_reason() == Some("rate_limited") => RESOURCE_EXHAUSTED,
+        None => grpc_code(status),
+    };
     let Some(text) = response.body_mut().local_text() else { return response };
     // The proxy's own texts are printable ASCII, so they are valid header values as they are.
-    let message = HeaderValue::from_bytes(text.trim_ascii()).ok();
+    let message = HeaderValue::from_bytes(reset.map_or(text.trim_ascii(), |_| RESET_MESSAGE.as_bytes())).ok();
     let mut fields = HeaderMap::from_iter([(GRPC_STATUS, HeaderValue::from(code))]);
     fields.extend(message.map(|message| (GRPC_MESSAGE, message)));
     *text = match call {
@@ -157,7 +179,7 @@ pub(crate) fn to_grpc_reply(call: GrpcProtocol, mut response: Response<ResponseB
 }
 
 /// Maps an HTTP status to a gRPC status as a gRPC client would, except for the timeouts, 413 and 500.
-fn grpc_code(status: StatusCode) -> u16 {
+pub(super) fn grpc_code(status: StatusCode) -> u16 {
     match status {
         StatusCode::BAD_REQUEST => 13,
         StatusCode::UNAUTHORIZED => 16,

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
+use h2::Reason;
 use http::{StatusCode, Version};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt as _, Full};
@@ -22,7 +23,7 @@ use tokio::net::TcpStream;
 use super::compressor::Compressor;
 use super::editor::Editor;
 use super::framing::Message;
-use super::grpc::{Encoder, failure_trailers};
+use super::grpc::{Encoder, PodReset, RESET_MESSAGE, failure_trailers, grpc_code};
 use super::{Exchange, InFlight};
 use crate::proxy::local_reply;
 use crate::proxy::policy::revocation::RevocationWatch;
@@ -38,8 +39,8 @@ pub struct ResponseBody {
     exchange: Option<Box<Exchange>>,
     in_flight: Option<InFlight>,
     limits: Option<Box<BodyLimits>>,
-    /// Bytes still expected, if the length is known. The server stops polling after the last byte, so the end must be
-    /// detected by counting.
+    /// Bytes still expected, if the length is known. An HTTP/1 server stops polling after the last byte, so the end must
+    /// be detected by counting.
     left: Option<u64>,
     /// Set if the body is translated to gRPC-Web.
     web: Option<Box<Encoder>>,
@@ -191,17 +192,23 @@ impl ResponseBody {
         }
     }
 
-    /// A backend's body of `length` bytes, if that is known. With a length of zero the exchange ends at once.
+    /// A backend's body of `length` bytes, if that is known. If it is empty, the exchange ends at once.
     pub(crate) fn backend(inner: BodySource, guards: Guards, length: Option<u64>) -> Self {
         let Guards { exchange, in_flight, limits } = guards;
         let is_on_implicit_route = exchange.is_on_implicit_route();
         let (exchange, in_flight) = (Some(exchange), Some(in_flight));
         let mut body =
             ResponseBody { inner, exchange, in_flight, limits, left: length, web: None, is_on_implicit_route };
-        if length == Some(0) || body.is_end_stream() {
+        if body.is_past_last_poll() || body.is_end_stream() {
             body.finish();
         }
         body
+    }
+
+    /// Whether an HTTP/1 client has all bytes. Any other client also gets the stream's end, which may yet be a reset.
+    #[inline]
+    fn is_past_last_poll(&self) -> bool {
+        self.left == Some(0) && self.exchange.as_ref().is_none_or(|exchange| exchange.version < Version::HTTP_2)
     }
 
     fn finish(&mut self) {
@@ -223,10 +230,10 @@ impl ResponseBody {
 
     /// Drops the backend's body of a gRPC call, and returns the trailers that end it. `None` for any other response.
     #[cold]
-    fn end_grpc_call(&mut self, status: StatusCode, message: &'static str) -> Option<Frame<Bytes>> {
+    fn end_grpc_call(&mut self, code: u16, message: &'static str) -> Option<Frame<Bytes>> {
         self.limits.as_ref().filter(|limits| limits.is_grpc)?;
         self.inner = BodySource::Own(Bytes::new());
-        Some(Frame::trailers(failure_trailers(status, message)))
+        Some(Frame::trailers(failure_trailers(code, message)))
     }
 
     /// Drops the backend's body at once, so that no upload goes on while the client does not read.
@@ -240,14 +247,14 @@ impl ResponseBody {
     /// Ends a revoked body whose client is reading. A gRPC call gets `PERMISSION_DENIED`.
     #[cold]
     fn deny(&mut self) -> Result<Frame<Bytes>, BodyError> {
-        let trailers = self.end_grpc_call(StatusCode::FORBIDDEN, "a policy change has ended the call");
+        let trailers = self.end_grpc_call(grpc_code(StatusCode::FORBIDDEN), "a policy change has ended the call");
         let error = self.revoke();
         trailers.ok_or(error)
     }
 
     /// Ends the body after an error of its source, which may be the result of a failed request body.
     #[cold]
-    fn fail(&mut self, error: BodyError) -> Result<Frame<Bytes>, BodyError> {
+    fn fail(&mut self, mut error: BodyError) -> Result<Frame<Bytes>, BodyError> {
         if error.is::<Revoked>() {
             return self.deny();
         }
@@ -256,14 +263,24 @@ impl ResponseBody {
         {
             let reply = local_reply::failed_body(*failure);
             (exchange.reason, exchange.failed) = (reply.reason, reply.is_failure());
-            let trailers = self.end_grpc_call(reply.status, reply.reason);
+            let trailers = self.end_grpc_call(grpc_code(reply.status), reply.reason);
             self.finish();
             return trailers.ok_or(error);
         }
         let fault = Fault::of(&error);
-        let is_lost = fault != Fault::InvalidResponse && meshgate_http::reset_code(&error).is_none();
-        let message = "the connection to the backend was lost";
-        let trailers = if is_lost { self.end_grpc_call(StatusCode::BAD_GATEWAY, message) } else { None };
+        let trailers = match meshgate_http::reset_code(&error).map(Reason::from) {
+            // The server would turn these two codes into CANCEL, for which a gRPC client reports another status.
+            Some(Reason::NO_ERROR) => {
+                error = meshgate_http::reset_error(Reason::INTERNAL_ERROR.into());
+                None
+            }
+            Some(reason @ Reason::REFUSED_STREAM) => {
+                self.end_grpc_call(PodReset(reason.into()).grpc_code(), RESET_MESSAGE)
+            }
+            Some(_) => None,
+            None if fault == Fault::InvalidResponse => None,
+            None => self.end_grpc_call(grpc_code(StatusCode::BAD_GATEWAY), "the connection to the backend was lost"),
+        };
         self.abort(fault.reply().reason);
         trailers.ok_or(error)
     }
@@ -323,7 +340,7 @@ impl ResponseBody {
         let polled = if over { Poll::Pending } else { Pin::new(&mut self.inner).poll_frame(cx) };
         let polled = sanitize_trailers(polled, |fields| match self.is_on_implicit_route {
             true => sanitize::implicit_response_trailers(fields),
-            false => sanitize::trailers(fields),
+            false => sanitize::response_trailers(fields),
         });
         if self.is_revoked(polled.is_pending(), cx) {
             return Poll::Ready(Some(self.deny()));
@@ -331,7 +348,7 @@ impl ResponseBody {
         match polled {
             Poll::Pending if over || self.limits.as_mut().is_some_and(|limits| limits.poll_expired(cx)) => {
                 let message = "timed out reading the response body from the backend";
-                let trailers = self.end_grpc_call(StatusCode::GATEWAY_TIMEOUT, message);
+                let trailers = self.end_grpc_call(grpc_code(StatusCode::GATEWAY_TIMEOUT), message);
                 self.abort("timeout");
                 return Poll::Ready(Some(trailers.ok_or_else(|| message.into())));
             }
@@ -343,7 +360,7 @@ impl ResponseBody {
                     self.report_if_dropped(frame);
                 }
                 // The server does not poll again after trailers.
-                if self.left == Some(0) || frame.is_trailers() || self.inner.is_end_stream() {
+                if self.is_past_last_poll() || frame.is_trailers() || self.inner.is_end_stream() {
                     self.finish();
                 }
             }
@@ -469,6 +486,8 @@ impl Drop for ResponseBody {
                     _ => exchange.record_client_gone(),
                 }
             }
+            // A client that has all bytes need not wait for the end of the stream.
+            BodySource::Pooled(_) | BodySource::Remote(_) if self.left == Some(0) => {}
             BodySource::Pooled(_) | BodySource::Remote(_) => exchange.record_client_gone(),
         }
     }

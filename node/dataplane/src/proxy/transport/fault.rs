@@ -15,6 +15,8 @@ use crate::proxy::telemetry::backend_log::{INVALID_RESPONSE_LOG, TLS_LOG};
 pub(crate) enum Fault {
     /// It was refused, closed or reset.
     Connection,
+    /// The pod reset the request's HTTP/2 stream with this code.
+    Reset(u32),
     /// TLS failed.
     Tls,
     /// The response is not valid HTTP.
@@ -26,6 +28,9 @@ impl Fault {
     pub(crate) fn of(error: &BodyError) -> Self {
         if error.is::<InvalidResponse>() {
             return Fault::InvalidResponse;
+        }
+        if let Some(code) = meshgate_http::reset_code(error) {
+            return Fault::Reset(code);
         }
         let cause = error.downcast_ref::<io::Error>().or_else(|| error.downcast_ref::<h2::Error>()?.get_io());
         cause.map_or(Fault::Connection, Fault::of_io)
@@ -41,7 +46,7 @@ impl Fault {
     /// The reply to a request that the pod may have received.
     pub(crate) fn reply(self) -> LocalReply {
         match self {
-            Fault::Connection => local_reply::UPSTREAM_BROKEN,
+            Fault::Connection | Fault::Reset(_) => local_reply::UPSTREAM_BROKEN,
             Fault::Tls => local_reply::TLS_BROKEN,
             Fault::InvalidResponse => local_reply::RESPONSE_REFUSED,
         }
@@ -50,7 +55,7 @@ impl Fault {
     /// Logs the failure: as a warning if its pod and its error are new, and otherwise for debugging.
     pub(crate) fn log(self, endpoint: SocketAddr, error: &dyn Display) {
         let (throttle, what) = match self {
-            Fault::Connection => (None, "backend connection failed before the response"),
+            Fault::Connection | Fault::Reset(_) => (None, "backend connection failed before the response"),
             Fault::Tls => (Some(&TLS_LOG), "TLS to a pod failed"),
             Fault::InvalidResponse => (Some(&INVALID_RESPONSE_LOG), "a pod sent a malformed response"),
         };

@@ -13,7 +13,7 @@ use meshgate_http::{Body, BodyError};
 use meshgate_identity::NodeName;
 use meshgate_runtime::future::boxed;
 use meshgate_runtime::migration::Saved;
-use meshgate_tunnel::{StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
+use meshgate_tunnel::{RequestFailure, StreamHeader, StreamRefusal, Tunnel, TunnelFailure, TunnelFailureKind};
 
 /// Reaches pods of other nodes through their peers.
 pub trait Remote: Send + Sync + 'static {
@@ -109,7 +109,8 @@ pub enum RemoteError {
     Refused(StreamRefusal),
     /// The peer is unreachable and never accepted the stream: nothing reached the pod.
     Unreachable(BodyError),
-    /// The stream failed after bytes were sent: the pod may have received the request.
+    /// The stream failed after bytes were sent: the pod may have received the request. If the pod has reset its HTTP/2
+    /// stream, the error has [that code](meshgate_http::reset_code).
     Broken(BodyError),
     /// The peer reports that its connection to the pod failed.
     Pod {
@@ -130,7 +131,7 @@ impl Remote for Tunnel {
         head: &'a request::Parts,
         body: AttemptBody,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
-        boxed(|| self.http(node, header, head, body).err_into())
+        boxed(|| self.request(node, header, head, body, None).err_into())
     }
 
     fn send_encoded<'a>(
@@ -152,7 +153,7 @@ impl Remote for Tunnel {
         body: AttemptBody,
         is_pod_gone: Box<dyn Fn() -> bool + Send + Sync>,
     ) -> BoxFuture<'a, Result<Response<Body>, RemoteError>> {
-        boxed(|| self.http_resumable(node, header, head, body, is_pod_gone).err_into())
+        boxed(|| self.request(node, header, head, body, Some(is_pod_gone)).err_into())
     }
 
     fn connect<'a>(&'a self, node: &'a NodeName, header: StreamHeader) -> BoxFuture<'a, Result<Stream, RemoteError>> {
@@ -207,6 +208,15 @@ impl From<TunnelFailure> for RemoteError {
             TunnelFailureKind::PodTls => RemoteError::PodTls,
             TunnelFailureKind::Revoked => RemoteError::Revoked,
             _ => RemoteError::Broken(failure.into()),
+        }
+    }
+}
+
+impl From<RequestFailure> for RemoteError {
+    fn from(failed: RequestFailure) -> Self {
+        match failed.reset_code {
+            Some(code) => RemoteError::Broken(meshgate_http::reset_error(code)),
+            None => failed.failure.into(),
         }
     }
 }

@@ -108,7 +108,7 @@ impl AttemptError {
         match Fault::of_io(error) {
             _ if is_overload(error) => AttemptError::Node(NodeFailure::Full),
             Fault::Tls => AttemptError::Handshake,
-            Fault::Connection | Fault::InvalidResponse => AttemptError::Refused("connect"),
+            Fault::Connection | Fault::Reset(_) | Fault::InvalidResponse => AttemptError::Refused("connect"),
         }
     }
 
@@ -124,7 +124,10 @@ impl AttemptError {
             RemoteError::Refused(StreamRefusal::Terminating) => AttemptError::Terminating,
             RemoteError::Refused(_) => AttemptError::Refused("refused"),
             RemoteError::Unreachable(_) => AttemptError::Node(NodeFailure::Dead),
-            RemoteError::Broken(_) => AttemptError::Broken(Broken { peer_lost: true, ..broken }),
+            RemoteError::Broken(error) => AttemptError::Broken(match meshgate_http::reset_code(error) {
+                Some(code) => Broken { fault: Fault::Reset(code), ..broken },
+                None => Broken { peer_lost: true, ..broken },
+            }),
             RemoteError::Revoked => AttemptError::Revoked,
             RemoteError::Pod { heard: true } => AttemptError::Broken(invalid),
             RemoteError::Pod { heard: false } => AttemptError::Broken(broken),

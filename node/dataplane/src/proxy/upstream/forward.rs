@@ -22,9 +22,11 @@ use super::attempt::{Attempt, AttemptError, Sender};
 use super::attempts::{Attempts, Next, Outcome, Plan, Recorded, Timing, after};
 use super::backend_policy::BackendPolicy;
 use super::destination::{Destination, poll_newer_table};
+use super::failure::Failure;
 use super::first_attempt::FirstAttempt;
 use super::retry::RetryPolicy;
 use crate::proxy::exchange::framing::{self, Message};
+use crate::proxy::exchange::grpc::PodReset;
 use crate::proxy::exchange::reply::{VIA, send_local_reply};
 use crate::proxy::exchange::response_body::{BodyLimits, BodySource, Guards, ResponseBody};
 use crate::proxy::exchange::{Exchange, InFlight};
@@ -128,7 +130,7 @@ fn continue_with<'f>(forward: &'f Forward<'_>, mut next: Box<NewerTable>) -> Box
             let found = Destination::find(forward.context, &view.table, forward.backend).await.ok();
             let Some(mut port) = found.filter(|_| forward.is_sanitized_for(&view)) else {
                 let failure = attempts.give_up(&forward.plan(&exchange));
-                return forward.fail(exchange, &failure.reply(), attempts.count());
+                return forward.give_up(exchange, failure, attempts.count());
             };
             forward.sticky.iter().for_each(|sticky| port.keep_session(&view.table, forward.backend, sticky));
             let mut newer = forward.clone();
@@ -208,7 +210,7 @@ async fn attempt_loop(
         }
         now = forward.context.clock.now();
     };
-    ControlFlow::Break(forward.fail(exchange, &failure.reply(), attempts.count()))
+    ControlFlow::Break(forward.give_up(exchange, failure, attempts.count()))
 }
 
 impl Forward<'_> {
@@ -217,6 +219,16 @@ impl Forward<'_> {
         let Some(mark) = self.parts.extensions.get::<UnverifiedProxyHeaders>() else { return true };
         let origin = self.sender.connection.origin();
         newer.inspection(origin.gateway, origin.port(), origin.client.ip()) <= mark.inspection
+    }
+
+    /// Ends the request after all of its attempts have failed.
+    #[cold]
+    fn give_up(&self, exchange: Box<Exchange>, failure: Failure, attempts: u32) -> Response<ResponseBody> {
+        let mut response = self.fail(exchange, &failure.reply(), attempts);
+        if let Failure::Broken(Fault::Reset(code)) = failure {
+            response.extensions_mut().insert(PodReset(code));
+        }
+        response
     }
 
     /// Ends the request with a local reply after `attempts` attempts.

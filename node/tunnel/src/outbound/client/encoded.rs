@@ -23,7 +23,7 @@ use crate::{StreamHeader, Tunnel, TunnelFailure, TunnelFailureKind};
 impl Tunnel {
     /// Like [`Tunnel::http`], for a request that has stayed bytes and has no login. 1xx responses go to `interim`.
     ///
-    /// A request on an implicit route that comes with `is_pod_gone` is sent as by [`Tunnel::http_resumable`].
+    /// A request on an implicit route that comes with `is_pod_gone` is sent as by [`Tunnel::request`].
     pub async fn http_encoded(
         &self,
         node: &NodeName,
