@@ -60,6 +60,8 @@ pub(crate) struct Position {
     end: u64,
     /// The priority that quinn has for the stream.
     priority: i32,
+    /// A write has got its priority, but quinn has not taken it.
+    is_blocked: bool,
 }
 
 impl Position {
@@ -76,12 +78,17 @@ impl Backlog {
         let writes = &mut *self.writes.lock();
         let behind = position.end.saturating_sub(writes.served);
         let streams = writes.streams.len() as u64 + u64::from(behind == 0);
-        let priority = writes.order.assign(Write { bytes: bytes as u64, behind, streams });
+        let mut priority = writes.order.assign(Write { bytes: bytes as u64, behind, streams });
+        // A blocked write is tried at every wake-up of its task, which must not postpone its deadline.
+        if std::mem::replace(&mut position.is_blocked, true) && position.has_rank() {
+            priority = priority.max(position.priority);
+        }
         (std::mem::replace(&mut position.priority, priority) != priority).then_some(priority)
     }
 
     /// Records a stream's write.
     pub(crate) fn add(&self, position: &mut Position, bytes: usize) {
+        position.is_blocked = false;
         let writes = &mut *self.writes.lock();
         writes.order.record_write(position.priority, bytes as u64);
         self.beyond_window.store(writes.order.beyond_window(), Ordering::Relaxed);
@@ -132,11 +139,8 @@ impl Backlog {
     /// Forgets all writes, because nothing is left to send. Those of a stream that was reset are never acknowledged.
     pub(super) fn clear(&self) {
         let writes = &mut *self.writes.lock();
-        match writes.streams.back() {
-            // This write may be so new that quinn has not seen it, and then its rank still counts.
-            Some(longest) => writes.serve_up_to(longest.end),
-            None => writes.order = SendOrder::default(),
-        }
+        writes.serve_up_to(writes.streams.back().map_or(writes.served, |longest| longest.end));
+        writes.order.record_idle();
     }
 }
 
@@ -264,5 +268,31 @@ mod tests {
             });
             assert!(overtaking.count() < limit, "{bytes} beside {download}");
         }
+    }
+
+    #[test]
+    fn a_blocked_write_keeps_its_deadline_when_it_is_tried_again() {
+        let backlog = with_window();
+        let mut blocked = Position::default();
+        backlog.prioritize(&mut blocked, LARGE);
+        let first = blocked.priority;
+        backlog.acknowledge(10 * LARGE as u64, false);
+        assert_eq!(backlog.prioritize(&mut blocked, LARGE), None);
+        backlog.add(&mut blocked, LARGE);
+        assert!(backlog.prioritize(&mut blocked, LARGE).is_some_and(|next| next < first));
+    }
+
+    #[test]
+    fn ranks_restart_only_after_quinn_has_seen_every_write() {
+        let backlog = with_window();
+        backlog.acknowledge(1000 * LARGE as u64, true);
+        let unseen = write(&backlog, LARGE);
+        let drain = || {
+            backlog.acknowledge(LARGE as u64, true);
+            backlog.clear();
+            backlog.prioritize(&mut Position::default(), LARGE).unwrap()
+        };
+        assert!(drain() < unseen);
+        assert!(drain() > unseen);
     }
 }

@@ -39,12 +39,14 @@ pub(super) struct SendOrder {
     urgent_debt: u64,
     /// The urgent bytes since the last acknowledgement.
     recent_urgent: u64,
-    /// The clock for deadlines: the bytes that were acknowledged since the connection was last idle.
+    /// The clock for deadlines: the bytes that were acknowledged since the ranks began at zero.
     acknowledged: u64,
     /// The rank of all writes while streams take turns. Later writes get no lower one, so that they overtake none of these.
     shared_rank: u64,
     highest_rank: u64,
     takes_turns: bool,
+    /// A write has had a rank since the connection was last idle.
+    has_ranked_write: bool,
 }
 
 impl SendOrder {
@@ -66,6 +68,16 @@ impl SendOrder {
         if priority == URGENT {
             self.urgent_debt += bytes;
             self.recent_urgent += bytes;
+        } else {
+            self.has_ranked_write = true;
+        }
+    }
+
+    /// Records that quinn has nothing in flight or to send, and lets the ranks begin at zero again. A recent write may be
+    /// so new that quinn has not seen it. Its rank then still counts, so the ranks go on until the next call.
+    pub(super) fn record_idle(&mut self) {
+        if !std::mem::take(&mut self.has_ranked_write) {
+            *self = SendOrder::default();
         }
     }
 
