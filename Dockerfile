@@ -46,7 +46,7 @@ ARG PROFILE=release
 ARG MESHGATE_COMMIT
 RUN set -eu; \
     [ ! -d .git ] || mkdir -p .git/objects .git/refs; \
-    if [ "$PGO" = true ]; then exec bench/pgo --no-capture-training /out; fi; \
+    if [ "$PGO" = true ]; then exec bench/pgo /out; fi; \
     CARGO_PROFILE_DIST_DEBUG=false cargo build --locked --profile "$PROFILE" -p meshgate-node -p meshctl; \
     if [ -e /.cargo/config.toml ]; then cd target/*-linux-gnu/"$PROFILE"; else cd "target/$PROFILE"; fi; \
     install -D --target-directory /out meshgate meshctl

@@ -37,9 +37,9 @@ def pin_commit() -> None:
 
 def build_with_pgo(folder: Path, trains_capture: bool) -> Path:
     """Builds the programs into the folder, and returns it."""
-    command = [str(ROOT / "bench/pgo"), str(folder), *([] if trains_capture else ["--no-capture-training"])]
+    command = [str(ROOT / "bench/pgo"), str(folder), *(["--capture-training"] if trains_capture else [])]
     if subprocess.run([*command, "--check"], check=False).returncode:
-        raise Failure("cannot build with profile-guided optimization. Correct the above, or pass --no-pgo")
+        raise Failure("cannot build with profile-guided optimization. Correct the above, or pass --no-pgo or --no-capture-training")
     pin_commit()
     subprocess.run(command, check=True, timeout=2 * BUILD_SECONDS)
     return folder
