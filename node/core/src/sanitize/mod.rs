@@ -26,7 +26,7 @@ pub use hops::{Cidr, client_address};
 pub(crate) use inspection::PROXY_HEADERS;
 pub use inspection::{Inspection, UnverifiedProxyHeaders, request_trailers};
 pub use response::{
-    implicit_response, implicit_response_trailers, interim, response, response_trailers, response_within, trailers,
+    grpc_trailers, implicit_response, implicit_response_trailers, interim, response, response_within, trailers,
 };
 
 /// The maximum number of headers in a message. More cause a 431, or a 502 if they come from a backend. All `Cookie`

@@ -73,12 +73,9 @@ pub fn trailers(fields: &mut HeaderMap) {
     remove_where(fields, |name| headers::is_end_to_end(name) || HEAD_ONLY.contains(&name.as_str()));
 }
 
-/// Like [`trailers`], for a response. The trailers of a gRPC call are its metadata, so they keep credentials, cookies
-/// and the fields that HTTP allows only in a head.
-pub fn response_trailers(fields: &mut HeaderMap) {
-    if !fields.contains_key("grpc-status") {
-        return trailers(fields);
-    }
+/// Like [`trailers`], for the response to a gRPC call. Its trailers are metadata, so they keep credentials, cookies and
+/// the fields that HTTP allows only in a head.
+pub fn grpc_trailers(fields: &mut HeaderMap) {
     headers::strip(fields, &[], Inspection::Everything);
     remove_where(fields, |name| headers::is_end_to_end(name) && name != AUTHORIZATION && name != COOKIE);
 }

@@ -382,6 +382,8 @@ async fn exchange(
     if outgoing.has_stalled() {
         body.get_mut().record_stall();
         client.reached(ClientLimit::StallTimeout);
+    } else if outgoing.has_unsent_data() {
+        body.get_mut().record_unsent_data();
     }
     sent.inspect_err(|error| outgoing.fail(error))
 }

@@ -170,6 +170,15 @@ async fn trailing_metadata_keeps_credentials_but_no_header_of_the_mesh() {
 }
 
 #[tokio::test]
+async fn a_grpc_status_does_not_make_metadata_of_another_requests_trailers() {
+    let pod = ending_pod().await;
+    let way = Way::direct(pod.address, AppProtocol::H2c).await;
+    let answer = crate::client::raw(way.address, b"GET / HTTP/1.1\r\nHost: s\r\nConnection: close\r\n\r\n").await;
+    assert!(answer.contains("grpc-status: 0") && METADATA.iter().all(|name| !answer.contains(name)), "{answer}");
+    way.end().await;
+}
+
+#[tokio::test]
 #[ignore = "it takes over two minutes"]
 async fn a_stream_may_wait_for_its_first_message() {
     let pod = Pod::start().await;

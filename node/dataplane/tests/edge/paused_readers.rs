@@ -147,3 +147,20 @@ async fn stalled_uploads_do_not_block_their_connection() {
 async fn stalled_downloads_do_not_block_a_pooled_connection() {
     pause_and_resume(Direction::Download, 99, pattern(MIB / 4), MIB).await;
 }
+
+#[tokio::test]
+async fn a_response_that_never_fits_its_http2_window_is_not_recorded_as_ok() {
+    let pod = crate::backend::Backend::start("a").await;
+    for way in Way::all(pod.address, AppProtocol::Http1).await {
+        let socket = tokio::net::TcpStream::connect(way.address).await.unwrap();
+        let handshake = h2::client::Builder::new().initial_window_size(0).handshake::<_, bytes::Bytes>(socket);
+        let (mut sender, connection) = handshake.await.unwrap();
+        tokio::spawn(connection);
+        let (response, _) = sender.send_request(http::Request::get("http://s/").body(()).unwrap(), true).unwrap();
+        assert_eq!(response.await.unwrap().status(), 200);
+        let is_gone = || way.mesh.metrics().contains("\"client_gone\"");
+        crate::client::until("the request is counted as client_gone", is_gone).await;
+        drop(sender);
+        way.end().await;
+    }
+}

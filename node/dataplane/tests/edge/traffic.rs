@@ -170,14 +170,51 @@ fn compression() -> TrafficSettings {
     with(vec![Filter::Compress(Compression { codings: codings.into() })])
 }
 
+/// Compresses every text of an HTTP/2 pod.
+async fn compress_h2c(pod: SocketAddr) -> (Mesh, SocketAddr) {
+    let gzip = CodingSettings { coding: Coding::Gzip, level: 1, min_length: 1, types: vec!["text/plain".into()] };
+    let (mut mesh, address) = serve(pod, with(vec![Filter::Compress(Compression { codings: vec![gzip] })])).await;
+    mesh.resources.service("a", AppProtocol::H2c, &[(pod, None)]);
+    mesh.apply().await;
+    (mesh, address)
+}
+
+#[tokio::test]
+async fn a_reset_after_the_declared_length_fails_a_compressed_response() {
+    let resets = Arc::new(Notify::new());
+    let told = Arc::clone(&resets);
+    let pod = serving(move |socket| {
+        let told = Arc::clone(&told);
+        async move {
+            let mut connection = h2::server::handshake(socket).await.unwrap();
+            let (_, mut respond) = connection.accept().await.unwrap().unwrap();
+            let head = http::Response::builder().header("content-length", 4).header("content-type", "text/plain");
+            let mut stream = respond.send_response(head.body(()).unwrap(), false).unwrap();
+            stream.send_data(Bytes::from_static(b"body"), false).unwrap();
+            tokio::spawn(async move { while connection.accept().await.is_some() {} });
+            told.notified().await;
+            stream.send_reset(h2::Reason::INTERNAL_ERROR);
+        }
+    })
+    .await;
+    let (mesh, address) = compress_h2c(pod.address).await;
+    let mut client = TcpStream::connect(address).await.unwrap();
+    client.write_all(b"GET / HTTP/1.1\r\nHost: s\r\nAccept-Encoding: gzip\r\n\r\n").await.unwrap();
+    let mut received = Vec::new();
+    // A gzip stream begins with this byte, so the proxy has read the pod's four bytes once it arrives.
+    while !received.contains(&0x1f) {
+        assert_ne!(tokio::time::timeout(TIMEOUT, client.read_buf(&mut received)).await.unwrap().unwrap(), 0);
+    }
+    resets.notify_one();
+    assert!(!crate::client::read_to_end(&mut client).await.ends_with("0\r\n\r\n"));
+    assert!(mesh.metrics().contains("\"upstream_broken\""));
+    mesh.stop().await;
+}
+
 #[tokio::test]
 async fn trailers_of_a_compressed_response_reach_a_client_of_1_1_and_are_counted_for_one_of_1_0() {
     let pod = Backend::speaking("a", crate::backend::Speaks::H2c).await;
-    let gzip = CodingSettings { coding: Coding::Gzip, level: 1, min_length: 1, types: vec!["text/plain".into()] };
-    let (mut mesh, address) =
-        serve(pod.address, with(vec![Filter::Compress(Compression { codings: vec![gzip] })])).await;
-    mesh.resources.service("a", AppProtocol::H2c, &[(pod.address, None)]);
-    mesh.apply().await;
+    let (mesh, address) = compress_h2c(pod.address).await;
     for (version, dropped) in [("1.1", 0), ("1.0", 1)] {
         let fields = "Host: s\r\nAccept-Encoding: gzip\r\nConnection: close";
         let request = format!("GET /trailers?2 HTTP/{version}\r\n{fields}\r\n\r\n");

@@ -39,6 +39,8 @@ pub struct Outgoing {
     stream: SendStream<Bytes>,
     pub(super) ended: bool,
     stalled: bool,
+    /// Data that was taken from the body has yet to be queued.
+    has_unsent_data: bool,
     /// Small frames queued since the last [`TrackedPayload`].
     small_frames: u8,
     /// No further data is queued until this channel of a [`TrackedPayload`] closes.
@@ -48,7 +50,7 @@ pub struct Outgoing {
 impl Outgoing {
     /// Wraps a stream whose head has been sent.
     pub fn new(stream: SendStream<Bytes>) -> Self {
-        Outgoing { stream, ended: false, stalled: false, small_frames: 0, written: None }
+        Outgoing { stream, ended: false, stalled: false, has_unsent_data: false, small_frames: 0, written: None }
     }
 
     /// Sends a whole body. At most one frame at a time waits for the receiver's window.
@@ -86,6 +88,7 @@ impl Outgoing {
             match next.await.transpose()?.map(Frame::into_data) {
                 None => self.data(Bytes::new(), true)?,
                 Some(Ok(mut data)) => {
+                    self.has_unsent_data = true;
                     while !data.is_empty() {
                         let wanted = if data.len() <= SMALL_CHUNK { data.len() } else { 1 };
                         let granted = self
@@ -94,6 +97,7 @@ impl Outgoing {
                         let part = if granted < wanted { data.split_to(granted) } else { std::mem::take(&mut data) };
                         self.data(part, data.is_empty() && body.is_end_stream())?;
                     }
+                    self.has_unsent_data = false;
                 }
                 Some(Err(frame)) => {
                     self.stream.send_trailers(frame.into_trailers().unwrap_or_default())?;
@@ -107,6 +111,11 @@ impl Outgoing {
     /// Returns whether [`Outgoing::send`] has failed because of its write timeout.
     pub fn has_stalled(&self) -> bool {
         self.stalled
+    }
+
+    /// Returns whether [`Outgoing::send`] has failed while data was waiting for the receiver's window.
+    pub fn has_unsent_data(&self) -> bool {
+        self.has_unsent_data
     }
 
     /// Ends the stream in this direction. The other direction can still be read.

@@ -188,7 +188,7 @@ impl ResponseWriter {
             match frame?.into_data() {
                 Ok(data) => {
                     let sent = timeout(self.write_timeout, self.stream.send_data(data)).await;
-                    sent.inspect_err(|_| body.record_stall())??;
+                    sent.inspect_err(|_| body.record_stall())?.inspect_err(|_| body.record_unsent_data())?;
                 }
                 Err(frame) => {
                     let trailers = frame.into_trailers().unwrap_or_default();

@@ -9,8 +9,8 @@ use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use http::HeaderMap;
 use http::header::{CONTENT_LENGTH, TRAILER};
-use http::{HeaderMap, Version};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::{BodyExt as _, BodyStream, StreamBody};
 use meshgate_core::snapshot::Key;
@@ -42,15 +42,12 @@ pub(crate) struct TrailerLoss {
     context: Arc<ProxyContext>,
     route: Option<Key>,
     message: Message,
-    /// Whether the message is sent in chunks if it loses its length later, as by compression.
-    may_get_chunks: bool,
 }
 
 impl Exchange {
     pub(crate) fn trailer_loss(&self, message: Message) -> TrailerLoss {
         let route = self.rule.as_ref().map(|rule| rule.matched().route.clone());
-        let may_get_chunks = message == Message::Response && self.version != Version::HTTP_10;
-        TrailerLoss { context: self.local.owned_context(), route, message, may_get_chunks }
+        TrailerLoss { context: self.local.owned_context(), route, message }
     }
 }
 
@@ -131,8 +128,8 @@ impl<B: Body<Data = Bytes> + Send + Unpin + 'static> Body for WatchedBody<B> {
                 return Poll::Ready(polled);
             }
             // A request may be read ahead for the tunnel. A response is read this far only if it has lost its length
-            // since, as by compression.
-            Some(Ok(frame)) if !loss.may_get_chunks => loss.report(frame),
+            // since, as by compression, and then its `ResponseBody` reports a drop.
+            Some(Ok(frame)) if loss.message == Message::Request => loss.report(frame),
             _ => {}
         }
         *rest = None;

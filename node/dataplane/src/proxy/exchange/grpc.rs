@@ -137,6 +137,7 @@ pub(super) fn failure_trailers(code: u16, message: &'static str) -> HeaderMap {
 
 /// Converts a local error reply into a gRPC status. A backend's response gets a status only if it is cut short.
 pub(crate) fn to_grpc_reply(call: GrpcProtocol, mut response: Response<ResponseBody>) -> Response<ResponseBody> {
+    response.body_mut().keep_grpc_metadata();
     let status = response.status();
     if !status.is_client_error() && !status.is_server_error() {
         let variant = response.headers().get(CONTENT_TYPE).and_then(parse_content_type).map(|(variant, _)| variant);

@@ -1,5 +1,7 @@
 //! The response body that is sent to the client. The exchange ends when this body ends.
 
+mod source;
+
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -15,13 +17,11 @@ use http_body_util::{BodyExt as _, Full};
 use meshgate_core::sanitize;
 use meshgate_http::BodyError;
 use meshgate_http::h1::ServerBody;
-use meshgate_http::relay::{Copied, Ending, Spliced, Upgraded};
+use meshgate_http::relay::{Ending, Spliced, Upgraded};
 use meshgate_runtime::timer::Deadline;
 use meshgate_tunnel::Revoked;
 use tokio::net::TcpStream;
 
-use super::compressor::Compressor;
-use super::editor::Editor;
 use super::framing::Message;
 use super::grpc::{Encoder, PodReset, RESET_MESSAGE, failure_trailers, grpc_code};
 use super::{Exchange, InFlight};
@@ -30,8 +30,9 @@ use crate::proxy::policy::revocation::RevocationWatch;
 use crate::proxy::reason::{OK, REVOKED};
 use crate::proxy::telemetry::metrics::ClientLimit;
 use crate::proxy::transport::fault::Fault;
-use crate::proxy::transport::pool::PooledBody;
 use crate::proxy::transport::sanitize_trailers;
+pub(crate) use source::Coder;
+pub use source::{BodySource, RecodedBody};
 
 /// A response body. It is kept small because it is moved many times along with the response head.
 pub struct ResponseBody {
@@ -44,34 +45,18 @@ pub struct ResponseBody {
     left: Option<u64>,
     /// Set if the body is translated to gRPC-Web.
     web: Option<Box<Encoder>>,
-    /// Decides which trailers stay. They can arrive after the exchange has ended.
-    is_on_implicit_route: bool,
+    kept_trailers: KeptTrailers,
 }
 
-/// The source of a response body.
-pub enum BodySource {
-    /// A local reply.
-    Own(Bytes),
-    /// A direct connection to a pod.
-    Pooled(PooledBody),
-    /// A tunnel stream, or any other boxed body of a backend.
-    Remote(meshgate_http::Body),
-    /// No body: the connection was upgraded to another protocol, whose bytes are counted here.
-    Switched(Arc<Copied>),
-    /// Another body, compressed or edited.
-    Recoded(Box<RecodedBody>),
-}
-
-/// A body that is being compressed or edited. It keeps its exchange and its limits.
-pub struct RecodedBody {
-    coder: Coder,
-    source: ResponseBody,
-}
-
-/// What changes the bytes of a body.
-pub(crate) enum Coder {
-    Compress(Compressor),
-    Edit(Box<Editor>),
+/// Which of a backend's trailers the client gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum KeptTrailers {
+    /// The fields that HTTP allows in trailers.
+    Allowed,
+    /// Also the fields that gRPC allows as metadata.
+    Metadata,
+    /// All but the framing and hop-by-hop fields.
+    EndToEnd,
 }
 
 /// The state that a response body releases when it ends.
@@ -161,8 +146,18 @@ impl ResponseBody {
 
     /// Translates the body to gRPC-Web with `encoder`.
     pub(crate) fn into_grpc_web(mut self, encoder: Encoder) -> Self {
-        self.web = Some(Box::new(encoder));
+        // The encoder reads on after a declared length.
+        (self.web, self.left) = (Some(Box::new(encoder)), None);
         self
+    }
+
+    /// Marks the body as the response to a gRPC call, whose trailers are metadata.
+    pub(super) fn keep_grpc_metadata(&mut self) {
+        if let BodySource::Recoded(body) = &mut self.inner {
+            body.source.keep_grpc_metadata();
+        } else if self.kept_trailers == KeptTrailers::Allowed {
+            self.kept_trailers = KeptTrailers::Metadata;
+        }
     }
 
     /// Makes the body end with a gRPC status if the proxy cuts it short. A client would report a reset as INTERNAL.
@@ -175,8 +170,12 @@ impl ResponseBody {
 
     /// Compresses or edits the body.
     pub(crate) fn recode(&mut self, coder: Coder) {
+        // The coder reads on after a declared length.
+        self.left = None;
         let source = std::mem::replace(self, ResponseBody::none());
         self.inner = BodySource::Recoded(Box::new(RecodedBody { coder, source }));
+        // The source has already removed the trailers that the client must not get.
+        self.kept_trailers = KeptTrailers::EndToEnd;
     }
 
     /// An empty body that belongs to no exchange.
@@ -188,17 +187,17 @@ impl ResponseBody {
             limits: None,
             left: None,
             web: None,
-            is_on_implicit_route: false,
+            kept_trailers: KeptTrailers::Allowed,
         }
     }
 
     /// A backend's body of `length` bytes, if that is known. If it is empty, the exchange ends at once.
     pub(crate) fn backend(inner: BodySource, guards: Guards, length: Option<u64>) -> Self {
         let Guards { exchange, in_flight, limits } = guards;
-        let is_on_implicit_route = exchange.is_on_implicit_route();
+        let kept_trailers =
+            if exchange.is_on_implicit_route() { KeptTrailers::EndToEnd } else { KeptTrailers::Allowed };
         let (exchange, in_flight) = (Some(exchange), Some(in_flight));
-        let mut body =
-            ResponseBody { inner, exchange, in_flight, limits, left: length, web: None, is_on_implicit_route };
+        let mut body = ResponseBody { inner, exchange, in_flight, limits, left: length, web: None, kept_trailers };
         if body.is_past_last_poll() || body.is_end_stream() {
             body.finish();
         }
@@ -215,6 +214,22 @@ impl ResponseBody {
         self.exchange = None;
         self.in_flight = None;
         self.limits = None;
+    }
+
+    /// Ends a body whose last frame has been read. Over HTTP/2 and HTTP/3 that frame may have to wait for the client's
+    /// window, so the exchange lasts until the body is dropped.
+    fn complete(&mut self) {
+        self.exchange.take_if(|exchange| exchange.version < Version::HTTP_2);
+        (self.in_flight, self.limits, self.left) = (None, None, Some(0));
+    }
+
+    /// Records that the client has left while data was waiting for its window.
+    pub(crate) fn record_unsent_data(&mut self) {
+        if let BodySource::Recoded(body) = &mut self.inner {
+            body.source.record_unsent_data();
+        } else if let Some(exchange) = &mut self.exchange {
+            exchange.record_client_gone();
+        }
     }
 
     /// Counts bytes from the backend, and restarts the idle timeout.
@@ -293,54 +308,15 @@ impl ResponseBody {
     }
 }
 
-impl Body for BodySource {
-    type Data = Bytes;
-    type Error = BodyError;
-
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        match &mut *self {
-            BodySource::Switched(_) => Poll::Ready(None),
-            BodySource::Recoded(body) => {
-                let RecodedBody { coder, source } = &mut **body;
-                let next = |cx: &mut Context<'_>| match source.is_end_stream() {
-                    true => Poll::Ready(None),
-                    false => Pin::new(&mut *source).poll_frame(cx),
-                };
-                match coder {
-                    Coder::Compress(compressor) => compressor.poll_frame(cx, next),
-                    Coder::Edit(editor) => editor.poll_frame(cx, next),
-                }
-            }
-            BodySource::Own(bytes) if bytes.is_empty() => Poll::Ready(None),
-            BodySource::Own(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
-            BodySource::Pooled(body) => Pin::new(body).poll_frame(cx),
-            BodySource::Remote(body) => Pin::new(body).poll_frame(cx),
-        }
-    }
-
-    #[inline]
-    fn is_end_stream(&self) -> bool {
-        match self {
-            BodySource::Own(bytes) => bytes.is_empty(),
-            BodySource::Switched(_) => true,
-            BodySource::Recoded(body) => match &body.coder {
-                Coder::Compress(compressor) => compressor.has_ended(),
-                Coder::Edit(editor) => editor.has_ended(),
-            },
-            BodySource::Pooled(body) => body.is_end_stream(),
-            BodySource::Remote(body) => body.is_end_stream(),
-        }
-    }
-}
-
 impl ResponseBody {
     /// Polls the backend for the next frame, and enforces timeouts and revocation.
     fn poll_backend(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let over = self.limits.as_ref().is_some_and(|limits| limits.is_past_deadline());
         let polled = if over { Poll::Pending } else { Pin::new(&mut self.inner).poll_frame(cx) };
-        let polled = sanitize_trailers(polled, |fields| match self.is_on_implicit_route {
-            true => sanitize::implicit_response_trailers(fields),
-            false => sanitize::response_trailers(fields),
+        let polled = sanitize_trailers(polled, |fields| match self.kept_trailers {
+            KeptTrailers::Allowed => sanitize::trailers(fields),
+            KeptTrailers::Metadata => sanitize::grpc_trailers(fields),
+            KeptTrailers::EndToEnd => sanitize::implicit_response_trailers(fields),
         });
         if self.is_revoked(polled.is_pending(), cx) {
             return Poll::Ready(Some(self.deny()));
@@ -353,7 +329,7 @@ impl ResponseBody {
                 return Poll::Ready(Some(trailers.ok_or_else(|| message.into())));
             }
             Poll::Pending => {}
-            Poll::Ready(None) => self.finish(),
+            Poll::Ready(None) => self.complete(),
             Poll::Ready(Some(Ok(ref frame))) => {
                 self.record_progress(frame.data_ref().map_or(0, |data| data.len() as u64));
                 if frame.is_trailers() {
@@ -361,7 +337,7 @@ impl ResponseBody {
                 }
                 // The server does not poll again after trailers.
                 if self.is_past_last_poll() || frame.is_trailers() || self.inner.is_end_stream() {
-                    self.finish();
+                    self.complete();
                 }
             }
             Poll::Ready(Some(Err(error))) => return Poll::Ready(Some(self.fail(error))),
@@ -486,7 +462,7 @@ impl Drop for ResponseBody {
                     _ => exchange.record_client_gone(),
                 }
             }
-            // A client that has all bytes need not wait for the end of the stream.
+            // All bytes were passed on, and a client need not wait for the end of the stream.
             BodySource::Pooled(_) | BodySource::Remote(_) if self.left == Some(0) => {}
             BodySource::Pooled(_) | BodySource::Remote(_) => exchange.record_client_gone(),
         }
