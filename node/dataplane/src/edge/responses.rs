@@ -8,13 +8,13 @@ use std::task::{Context, Poll};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, MaybeDone, maybe_done};
-use http::header::DATE;
+use http::header::{CONTENT_LENGTH, DATE};
 use http::{HeaderMap, Response, StatusCode, request};
 use http_body::{Body, Frame, SizeHint};
 use http_body_util::BodyExt as _;
 use meshgate_core::sanitize::expects_continue;
 use meshgate_http::relay::Interim;
-use meshgate_http::{BodyError, Undated, h1, http2};
+use meshgate_http::{BodyError, Undated, declared_length, h1, http2};
 use meshgate_runtime::future::boxed;
 use tokio::sync::oneshot;
 
@@ -76,6 +76,10 @@ impl Responses<'_> {
             }
             let Some(mut response) = Pin::new(&mut self.response).take_output() else { return Poll::Pending };
             http2::strip_connection_fields(response.headers_mut());
+            // A 204 has no body, so a client takes any other length for a protocol error.
+            if response.status() == StatusCode::NO_CONTENT && declared_length(response.headers()) != Some(0) {
+                response.headers_mut().remove(CONTENT_LENGTH);
+            }
             if !is_trailers_only(&response) && response.extensions().get::<Undated>().is_none() {
                 response.headers_mut().entry(DATE).or_insert_with(h1::date);
             }

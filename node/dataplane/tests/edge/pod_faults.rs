@@ -192,3 +192,14 @@ async fn failures_are_logged_with_their_pod_and_cause() {
         }
     }
 }
+
+#[tokio::test]
+async fn an_http2_client_gets_a_204_without_the_length_that_its_pod_has_declared() {
+    let (pod, _) = scripted(|_, _, _| crate::scripted::response(204, "", "ok")).await;
+    let way = crate::paths::Way::direct(pod.address, AppProtocol::Http1).await;
+    let request = http::Request::get("http://s/").body(()).unwrap();
+    let response = crate::h2c::connect(way.address).await.send_request(request, true).unwrap().0.await.unwrap();
+    assert_eq!((response.status().as_u16(), response.headers().get("content-length")), (204, None));
+    drop(response);
+    way.end().await;
+}
