@@ -39,7 +39,7 @@ use super::worker::Worker;
 use crate::proxy::collecting::{CollectingStream, NO_FRAME_BUDGET};
 use crate::proxy::metrics::ClientLimit;
 use crate::proxy::reset_gate::{ResetGate, sends_late_data};
-use crate::proxy::{ClientBody, ConnectionInfo, WEBSOCKET, client_key, short};
+use crate::proxy::{ClientBody, ConnectionInfo, ResponseBody, WEBSOCKET, client_key, short};
 
 /// Response bytes buffered per stream.
 const SEND_BUFFER: usize = 64 * 1024;
@@ -379,13 +379,19 @@ async fn exchange(
     let mut body = body.map_frame(|frame| frame.map_data(|data| slot.attach_to(data, client.is_socket_full())));
     let timer = client.pause_timer();
     let sent = outgoing.send_until(&mut body, timer, info.idle_timeout, |it, cx| it.get_mut().poll_aborted(cx)).await;
+    sent.inspect_err(|error| fail_response(outgoing, body.get_mut(), client, error))
+}
+
+/// Resets the stream of a response that could not be sent, and records if its client is the cause.
+#[cold]
+fn fail_response(outgoing: Outgoing, body: &mut ResponseBody, client: &Client, error: &BodyError) {
     if outgoing.has_stalled() {
-        body.get_mut().record_stall();
+        body.record_stall();
         client.reached(ClientLimit::StallTimeout);
     } else if outgoing.has_unsent_data() {
-        body.get_mut().record_unsent_data();
+        body.record_unsent_data();
     }
-    sent.inspect_err(|error| outgoing.fail(error))
+    outgoing.fail(error);
 }
 
 /// Adds `Content-Length` to a response that lacks it, if the length is known.
