@@ -39,7 +39,8 @@ async fn a_listener_is_added_and_removed_live() {
 async fn a_port_in_use_is_reported_and_taken_once_it_is_free() {
     let a = Backend::start("a").await;
     let (mut mesh, address) = one(&[("a", &a)], vec![prefix("/", "a")]).await;
-    let other = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    // The kernel could give an ephemeral port to another test's socket while it is free.
+    let other = (20_000..30_000).find_map(|port| std::net::TcpListener::bind((address.ip(), port)).ok()).unwrap();
     let taken = other.local_addr().unwrap();
     let listeners = vec![listener("http", address.port(), None, None), listener("two", taken.port(), None, None)];
     mesh.resources.gateway(vec![address.ip()], listeners);
