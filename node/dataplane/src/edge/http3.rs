@@ -246,7 +246,7 @@ async fn requests(worker: &Arc<Worker>, bound: &BoundSocket, connection: &quinn:
             }
             rejected = reject_request(connection), if leaves => rejected?,
             Some(ended) = tasks.join_next() => match ended {
-                Ok(Ok(())) => {}
+                Ok(Ok(limit)) => limit.into_iter().for_each(|limit| limit_reached(worker, limit, known.client)),
                 Ok(Err(error)) => {
                     tracing::debug!(client = %known.client, %error, "HTTP/3 request aborted");
                     failed_streams += 1;
@@ -312,11 +312,12 @@ fn raise_stream_limit(connection: &quinn::Connection, limit: &mut u32, open: usi
 }
 
 /// Runs an exchange until it ends or the client cancels it, and discards the part of the request that it leaves unread.
+/// Returns the limit that has ended the discarding, if one has.
 async fn serve_stream(
     exchange: impl Future<Output = Result<(), Http3Error>> + Unpin,
     events: StreamEvents,
     _slot: StreamSlot,
-) -> Result<(), Http3Error> {
+) -> Result<Option<ClientLimit>, Http3Error> {
     let StreamEvents { stopped, unread } = events;
     let responding = pin!(async move {
         match select(exchange, stopped).await {
@@ -324,19 +325,14 @@ async fn serve_stream(
             Either::Right(_) => Err("the client has cancelled the request".into()),
         }
     });
-    let discarding = pin!(async move {
-        if let Ok(upload) = unread.await {
-            discard(upload.into_chunks()).await;
-        }
-    });
+    let discarding = pin!(async move { discard(unread.await.ok()?.into_chunks()).await });
     match select(responding, discarding).await {
         Either::Left((result, discarding)) => {
             result?;
-            // A pod may still be reading the body, which then outlives this task.
-            let _ = timeout(DISCARD_TIMEOUT, discarding).await;
-            Ok(())
+            // A pod may still be reading the body, which then outlives this task. The discarding has a shorter timeout.
+            Ok(timeout(2 * DISCARD_TIMEOUT, discarding).await.unwrap_or(None))
         }
-        Either::Right(((), responding)) => responding.await,
+        Either::Right((limit, responding)) => responding.await.map(|()| limit),
     }
 }
 

@@ -45,9 +45,18 @@ type Sender = SendRequest<h3_quinn::OpenStreams, Bytes>;
 type Stream = RequestStream<h3_quinn::BidiStream<Bytes>, Bytes>;
 
 pub async fn connect_quic(address: SocketAddr, name: &str) -> Result<quinn::Connection, quinn::ConnectionError> {
+    connect_with(address, name, quinn::TransportConfig::default()).await
+}
+
+async fn connect_with(
+    address: SocketAddr,
+    name: &str,
+    transport: quinn::TransportConfig,
+) -> Result<quinn::Connection, quinn::ConnectionError> {
     let mut tls = client(TLS13, &[]).with_no_client_auth();
     tls.alpn_protocols = vec![b"h3".to_vec()];
-    let config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
+    let mut config = quinn::ClientConfig::new(Arc::new(QuicClientConfig::try_from(tls).unwrap()));
+    config.transport_config(Arc::new(transport));
     let endpoint = quinn::Endpoint::client("127.0.0.1:0".parse().unwrap()).unwrap();
     let connecting = endpoint.connect_with(config, address, name).unwrap();
     tokio::time::timeout(TIMEOUT, connecting).await.expect("no handshake in time")
@@ -61,10 +70,13 @@ struct H3 {
 
 impl H3 {
     async fn connect(address: SocketAddr, name: &str) -> Result<H3, quinn::ConnectionError> {
-        let connection = connect_quic(address, name).await?;
+        Ok(H3::over(connect_quic(address, name).await?).await)
+    }
+
+    async fn over(connection: quinn::Connection) -> H3 {
         let (mut driver, sender) = h3::client::new(h3_quinn::Connection::new(connection.clone())).await.unwrap();
         tokio::spawn(async move { std::future::poll_fn(|cx| driver.poll_close(cx)).await });
-        Ok(H3 { sender, connection })
+        H3 { sender, connection }
     }
 
     /// The certificate that was shown.
@@ -387,6 +399,26 @@ async fn with_fixed_pod(response: &'static str) -> (Mesh, SocketAddr, FixedPod) 
     mesh.resources.endpoints("a", &[(pod.serving.address, None)]);
     mesh.apply().await;
     (mesh, address, pod)
+}
+
+#[tokio::test]
+async fn a_body_or_trailers_that_never_fit_the_window_are_not_recorded_as_ok() {
+    let large = "x".repeat(8000);
+    let in_trailers = format!("transfer-encoding: chunked\r\n\r\n1\r\nx\r\n0\r\nx-large: {large}\r\n\r\n");
+    for rest in [format!("content-length: 8000\r\n\r\n{large}"), in_trailers] {
+        let (mesh, address, _pod) = with_fixed_pod(format!("HTTP/1.1 200 OK\r\n{rest}").leak()).await;
+        let mut transport = quinn::TransportConfig::default();
+        transport.stream_receive_window(1000_u32.into());
+        let mut client = H3::over(connect_with(address, "a.example", transport).await.unwrap()).await;
+        let mut stream = client.begin(Method::GET, "https://a.example/").await;
+        stream.finish().await.unwrap();
+        assert_eq!(stream.recv_response().await.unwrap().status(), 200);
+        assert!(stream.recv_data().await.unwrap().is_some());
+        drop(stream);
+        until("the request is counted as client_gone", || mesh.metrics().contains("\"client_gone\"")).await;
+        drop(client);
+        mesh.stop().await;
+    }
 }
 
 #[tokio::test]

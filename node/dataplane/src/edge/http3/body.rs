@@ -21,22 +21,20 @@ use super::Http3Error;
 use super::transport::{RecvStream, SendStream};
 use crate::edge::streams::OpenStream;
 use crate::proxy::ResponseBody;
+use crate::proxy::metrics::ClientLimit;
 
-/// How long the rest of an upload is discarded.
+/// How long the rest of an upload is discarded. A pause does not end it earlier, because a slow client pauses too.
 pub(super) const DISCARD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The pause in an upload that ends its discarding.
-const DISCARD_IDLE_TIMEOUT: Duration = Duration::from_secs(5);
-
 /// Discards the rest of an upload that nothing reads. Chromium shows a response only once it has sent the whole request,
-/// and hangs if it is asked to stop.
-pub(super) async fn discard(mut upload: impl Stream + Unpin) {
+/// and hangs if it is asked to stop. Returns the limit, if the upload has reached it.
+pub(super) async fn discard(mut upload: impl Stream + Unpin) -> Option<ClientLimit> {
     let reading = async {
-        while timeout(DISCARD_IDLE_TIMEOUT, upload.next()).await.is_ok_and(|chunk| chunk.is_some()) {
+        while upload.next().await.is_some() {
             tokio::task::consume_budget().await;
         }
     };
-    let _ = timeout(DISCARD_TIMEOUT, reading).await;
+    timeout(DISCARD_TIMEOUT, reading).await.is_err().then_some(ClientLimit::DiscardTimeout)
 }
 
 /// A request's body.
@@ -185,16 +183,18 @@ impl ResponseWriter {
         let bare = self.is_head || matches!(parts.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED);
         self.head(Response::from_parts(parts, ())).await?;
         while !bare && let Some(frame) = body.frame().await {
-            match frame?.into_data() {
-                Ok(data) => {
-                    let sent = timeout(self.write_timeout, self.stream.send_data(data)).await;
-                    sent.inspect_err(|_| body.record_stall())?.inspect_err(|_| body.record_unsent_data())?;
+            let frame = frame?;
+            let is_last = frame.is_trailers();
+            // Over HTTP/3, trailers also wait for the client's window.
+            let sent = timeout(self.write_timeout, async {
+                match frame.into_data() {
+                    Ok(data) => self.stream.send_data(data).await,
+                    Err(frame) => self.stream.send_trailers(frame.into_trailers().unwrap_or_default()).await,
                 }
-                Err(frame) => {
-                    let trailers = frame.into_trailers().unwrap_or_default();
-                    timeout(self.write_timeout, self.stream.send_trailers(trailers)).await??;
-                    break;
-                }
+            });
+            sent.await.inspect_err(|_| body.record_stall())?.inspect_err(|_| body.record_unsent_data())?;
+            if is_last {
+                break;
             }
         }
         timeout(self.write_timeout, self.stream.finish()).await??;
@@ -218,12 +218,13 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn discarding_ends_with_the_upload_after_a_pause_or_at_its_time_limit() {
+    async fn discarding_outlasts_pauses_and_ends_with_the_upload_or_at_its_time_limit() {
         // The seconds before each chunk, and the seconds until the discarding ends.
-        for (pauses, expected) in [(&[4, 4, 4][..], 12), (&[4, 4, 60], 13), (&[4; 100], 30)] {
+        for (pauses, expected) in [(&[4, 4, 4][..], 12), (&[4, 20, 4], 28), (&[4, 60], 30), (&[4; 100], 30)] {
             let upload = futures_util::stream::iter(pauses).then(|pause| sleep(Duration::from_secs(*pause)));
             let started = Instant::now();
-            discard(Box::pin(upload)).await;
+            let limit = discard(Box::pin(upload)).await;
+            assert_eq!(limit.is_some(), expected == 30, "{pauses:?}");
             assert_eq!(started.elapsed().as_secs(), expected, "{pauses:?}");
         }
     }

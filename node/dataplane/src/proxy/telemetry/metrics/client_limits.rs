@@ -30,10 +30,12 @@ pub(crate) enum ClientLimit {
     PingTimeout,
     /// The time for which a response or a WebSocket may make no progress.
     StallTimeout,
+    /// The time for which the rest of a refused HTTP/3 upload is discarded.
+    DiscardTimeout,
 }
 
 /// The values of the label and log field `limit`.
-const NAMES: [(ClientLimit, &str); 10] = [
+const NAMES: [(ClientLimit, &str); 11] = [
     (ClientLimit::ControlFrames, "control_frames"),
     (ClientLimit::AbortedRequests, "aborted_requests"),
     (ClientLimit::StreamErrors, "stream_errors"),
@@ -44,6 +46,7 @@ const NAMES: [(ClientLimit, &str); 10] = [
     (ClientLimit::FirstBytesTimeout, "first_bytes_timeout"),
     (ClientLimit::PingTimeout, "ping_timeout"),
     (ClientLimit::StallTimeout, "stall_timeout"),
+    (ClientLimit::DiscardTimeout, "discard_timeout"),
 ];
 
 impl ClientLimit {
