@@ -5,6 +5,7 @@ use h2::{Reason, RecvStream};
 use meshgate_core::snapshot::{AppProtocol, Filter};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::client::until;
 use crate::grpc::{answer, call, grpc_route};
 use crate::h2c::{Pod, connect, exactly, next, send};
 use crate::paths::Way;
@@ -89,7 +90,7 @@ async fn a_pods_reset_keeps_its_code() {
 const METADATA: [&str; 4] = ["authorization", "cookie", "set-cookie", "www-authenticate"];
 
 /// A pod that resets its stream with the code in the query, or else sends trailers. Unless the path is `/early`, it first
-/// sends four bytes, whose length it declares for `/sized`, and waits for the request's body.
+/// sends four bytes, whose length it declares for `/sized*`, and waits for the request's body.
 async fn ending_pod() -> Serving {
     serving(|socket| async move {
         let mut connection = h2::server::handshake(socket).await.unwrap();
@@ -99,6 +100,10 @@ async fn ending_pod() -> Serving {
                 let head = match request.uri().path() {
                     "/early" => return respond.send_reset(reason.unwrap()),
                     "/sized" => http::Response::builder().header("content-length", 4),
+                    "/sized-grpc" => {
+                        http::Response::builder().header("content-length", 4).header("content-type", "application/grpc")
+                    }
+                    "/text" => http::Response::builder().header("content-type", "text/plain"),
                     _ => http::Response::builder().header("content-type", "application/grpc"),
                 };
                 let mut stream = respond.send_response(head.body(()).unwrap(), false).unwrap();
@@ -167,6 +172,44 @@ async fn trailing_metadata_keeps_credentials_but_no_header_of_the_mesh() {
         drop(rest);
         way.end().await;
     }
+}
+
+#[tokio::test]
+async fn a_grpc_web_call_is_not_complete_at_the_length_that_its_pod_declares() {
+    let pod = ending_pod().await;
+    let way = Way::direct(pod.address, AppProtocol::H2c).await;
+    let begin = async || {
+        let mut request = call("/sized-grpc?2");
+        request.headers_mut().insert("content-type", "application/grpc-web".parse().unwrap());
+        let (response, stream) = connect(way.address).await.send_request(request, false).unwrap();
+        let mut body = answer(response).await.into_body();
+        exactly(&mut body, 4).await;
+        (stream, body)
+    };
+    let (mut stream, mut body) = begin().await;
+    stream.send_data(Bytes::from_static(b"x"), true).unwrap();
+    assert!(next(&mut body).await.unwrap().is_err());
+    assert!(way.mesh.metrics().contains("\"upstream_broken\""));
+    // This client leaves before the status, which gRPC-Web sends in the body.
+    drop(begin().await);
+    until("the call is counted as client_gone", || way.mesh.metrics().contains("\"client_gone\"")).await;
+    drop((stream, body));
+    way.end().await;
+}
+
+#[tokio::test]
+async fn a_compressed_response_to_a_call_keeps_its_metadata() {
+    let pod = ending_pod().await;
+    let (mesh, address) = crate::traffic::compress_h2c(pod.address).await;
+    let mut request = call("/text");
+    request.headers_mut().insert("accept-encoding", "gzip".parse().unwrap());
+    let (head, mut body) = answer(connect(address).await.send_request(request, true).unwrap().0).await.into_parts();
+    assert_eq!(head.headers["content-encoding"], "gzip");
+    while next(&mut body).await.is_some() {}
+    let trailers = body.trailers().await.unwrap().unwrap();
+    assert!(METADATA.iter().all(|name| trailers.contains_key(*name)), "{trailers:?}");
+    drop(body);
+    mesh.stop().await;
 }
 
 #[tokio::test]

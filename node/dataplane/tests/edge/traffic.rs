@@ -171,7 +171,7 @@ fn compression() -> TrafficSettings {
 }
 
 /// Compresses every text of an HTTP/2 pod.
-async fn compress_h2c(pod: SocketAddr) -> (Mesh, SocketAddr) {
+pub async fn compress_h2c(pod: SocketAddr) -> (Mesh, SocketAddr) {
     let gzip = CodingSettings { coding: Coding::Gzip, level: 1, min_length: 1, types: vec!["text/plain".into()] };
     let (mut mesh, address) = serve(pod, with(vec![Filter::Compress(Compression { codings: vec![gzip] })])).await;
     mesh.resources.service("a", AppProtocol::H2c, &[(pod, None)]);

@@ -40,8 +40,8 @@ pub struct ResponseBody {
     exchange: Option<Box<Exchange>>,
     in_flight: Option<InFlight>,
     limits: Option<Box<BodyLimits>>,
-    /// Bytes still expected, if the length is known. An HTTP/1 server stops polling after the last byte, so the end must
-    /// be detected by counting.
+    /// Bytes still expected, if the length is declared or the end has been read. An HTTP/1 server stops polling after the
+    /// last byte, so the end must be detected by counting.
     left: Option<u64>,
     /// Set if the body is translated to gRPC-Web.
     web: Option<Box<Encoder>>,
@@ -153,10 +153,9 @@ impl ResponseBody {
 
     /// Marks the body as the response to a gRPC call, whose trailers are metadata.
     pub(super) fn keep_grpc_metadata(&mut self) {
-        if let BodySource::Recoded(body) = &mut self.inner {
-            body.source.keep_grpc_metadata();
-        } else if self.kept_trailers == KeptTrailers::Allowed {
-            self.kept_trailers = KeptTrailers::Metadata;
+        let kept = &mut self.original().kept_trailers;
+        if *kept == KeptTrailers::Allowed {
+            *kept = KeptTrailers::Metadata;
         }
     }
 
@@ -176,6 +175,14 @@ impl ResponseBody {
         self.inner = BodySource::Recoded(Box::new(RecodedBody { coder, source }));
         // The source has already removed the trailers that the client must not get.
         self.kept_trailers = KeptTrailers::EndToEnd;
+    }
+
+    /// The body before any recoding, which has the exchange and the limits.
+    fn original(&mut self) -> &mut ResponseBody {
+        match self.inner {
+            BodySource::Recoded(ref mut body) => body.source.original(),
+            _ => self,
+        }
     }
 
     /// An empty body that belongs to no exchange.
@@ -219,15 +226,14 @@ impl ResponseBody {
     /// Ends a body whose last frame has been read. Over HTTP/2 and HTTP/3 that frame may have to wait for the client's
     /// window, so the exchange lasts until the body is dropped.
     fn complete(&mut self) {
-        self.exchange.take_if(|exchange| exchange.version < Version::HTTP_2);
-        (self.in_flight, self.limits, self.left) = (None, None, Some(0));
+        let waiting = self.exchange.take().filter(|exchange| exchange.version >= Version::HTTP_2);
+        self.finish();
+        (self.exchange, self.left) = (waiting, Some(0));
     }
 
     /// Records that the client has left while data was waiting for its window.
     pub(crate) fn record_unsent_data(&mut self) {
-        if let BodySource::Recoded(body) = &mut self.inner {
-            body.source.record_unsent_data();
-        } else if let Some(exchange) = &mut self.exchange {
+        if let Some(exchange) = &mut self.original().exchange {
             exchange.record_client_gone();
         }
     }
@@ -381,26 +387,19 @@ impl Body for ResponseBody {
 
 impl ServerBody for ResponseBody {
     fn poll_upload(&mut self, cx: &mut Context<'_>) {
-        if let BodySource::Recoded(body) = &mut self.inner {
-            return body.source.poll_upload(cx);
-        }
         // Other kinds of body have their own task that sends the request.
-        if let BodySource::Pooled(body) = &mut self.inner {
+        if let BodySource::Pooled(body) = &mut self.original().inner {
             body.poll_upload(cx);
         }
     }
 
     fn poll_aborted(&mut self, cx: &mut Context<'_>) -> Poll<BodyError> {
-        if let BodySource::Recoded(body) = &mut self.inner {
-            return body.source.poll_aborted(cx);
-        }
-        if self.is_revoked(true, cx) { Poll::Ready(self.revoke()) } else { Poll::Pending }
+        let body = self.original();
+        if body.is_revoked(true, cx) { Poll::Ready(body.revoke()) } else { Poll::Pending }
     }
 
     fn record_stall(&mut self) {
-        if let BodySource::Recoded(body) = &mut self.inner {
-            body.source.record_stall();
-        } else if let Some(exchange) = self.exchange.as_mut().filter(|exchange| exchange.reason == OK) {
+        if let Some(exchange) = self.original().exchange.as_mut().filter(|exchange| exchange.reason == OK) {
             exchange.reason = ClientLimit::StallTimeout.name();
         }
     }
