@@ -7,8 +7,8 @@ use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
 use crate::header_name::remove_other_spellings;
 use crate::route_regex::RouteRegex;
-use crate::sanitize::Refused;
 use crate::sanitize::path::{assembled, decoded, hides_dots, rewritten};
+use crate::sanitize::{Refused, join_cookies};
 use crate::snapshot::{HeaderModifier, PathRewrite, Redirect, Rewrite};
 
 mod auth;
@@ -174,11 +174,25 @@ pub fn modify_headers(modifier: &HeaderModifier, headers: &mut HeaderMap) {
 }
 
 /// Like [`modify_headers`], and removes the other spellings of the headers that the modifier sets or removes.
+/// An added `Cookie` is joined to the client's, because many servers read only one such line (RFC 6265 5.4).
 pub fn modify_request_headers(modifier: &HeaderModifier, headers: &mut HeaderMap) {
     for name in modifier.set.iter().map(|(name, _)| name).chain(&modifier.remove) {
         remove_other_spellings(headers, name);
     }
     modify_headers(modifier, headers);
+    if adds_cookie(modifier) {
+        join_cookies(headers);
+    }
+}
+
+/// Whether a modifier may read or replace the field with this lower-case name. Any other field can stay out of its map.
+pub fn needs_field(modifier: &HeaderModifier, name: &[u8]) -> bool {
+    let mut names = modifier.set.iter().map(|(name, _)| name).chain(&modifier.remove);
+    names.any(|it| it.as_bytes().eq_ignore_ascii_case(name)) || name == b"cookie" && adds_cookie(modifier)
+}
+
+fn adds_cookie(modifier: &HeaderModifier) -> bool {
+    modifier.add.iter().any(|(name, _)| name.eq_ignore_ascii_case("cookie"))
 }
 
 fn field(name: &str, value: &str) -> Option<(HeaderName, HeaderValue)> {

@@ -255,7 +255,7 @@ pub struct Cors {
 pub struct HeaderModifier {
     /// Replace or create.
     pub set: Vec<(String, String)>,
-    /// Append.
+    /// Append as a further line. In a request, a `Cookie` is joined to the line of the client.
     pub add: Vec<(String, String)>,
     /// Remove by name.
     pub remove: Vec<String>,

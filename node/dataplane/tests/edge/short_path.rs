@@ -108,6 +108,26 @@ async fn an_http2_request_is_written_as_bytes_with_its_cookies_joined() {
 }
 
 #[tokio::test]
+async fn an_added_cookie_is_joined_to_those_of_the_client() {
+    let (pod, seen) = pod_with(&[INTERLEAVED]).await;
+    let mut way = Way::direct(pod.address, AppProtocol::Http1).await;
+    let mut rule = prefix("/", "a");
+    let add = vec![("Cookie".into(), "c=3".into())];
+    rule.filters = vec![Filter::RequestHeaders(HeaderModifier { add, ..HeaderModifier::default() })];
+    way.mesh.resources.route("shop", &[("http", HostPattern::Any)], vec![rule]);
+    way.mesh.apply().await;
+    // Two lines from the client take the long path.
+    for (sent, expected) in
+        [("", "c=3"), ("Cookie: a=1\r\n", "a=1; c=3"), ("Cookie: a=1\r\nCookie: b=2\r\n", "a=1; b=2; c=3")]
+    {
+        raw(way.address, format!("GET / HTTP/1.1\r\nHost: s\r\n{sent}Connection: close\r\n\r\n").as_bytes()).await;
+        let seen = seen.lock().unwrap().pop().unwrap();
+        assert_eq!(Vec::from_iter(seen.lines().filter_map(|line| line.strip_prefix("cookie: "))), [expected]);
+    }
+    way.end().await;
+}
+
+#[tokio::test]
 async fn header_filters_and_rewrites_change_messages_that_stay_bytes() {
     let modifier = |set: &str, add: &str| HeaderModifier {
         set: vec![(set.into(), "set".into())],

@@ -10,7 +10,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 
 use crate::admission::rule_reply;
 use crate::evaluate::Plan;
-use crate::filter::modify_headers;
+use crate::filter::{modify_headers, modify_request_headers};
 use crate::local_reply::LocalReply;
 use crate::snapshot::rules::HeaderAction;
 use crate::snapshot::{Filter, HeaderModifier, ResponseDefaults};
@@ -59,7 +59,10 @@ impl Message {
         names.for_each(|name| self.touch(name));
         let mut marked = modifier.clone();
         marked.set.iter_mut().chain(&mut marked.add).for_each(|(_, value)| *value = as_text(value));
-        modify_headers(&marked, &mut self.headers);
+        match self.origin {
+            FROM_CLIENT => modify_request_headers(&marked, &mut self.headers),
+            _ => modify_headers(&marked, &mut self.headers),
+        }
     }
 
     fn changes(&self) -> Changes {
@@ -227,5 +230,17 @@ impl<'a> HeaderTrace<'a> {
         headers.extend(own);
         self.response_rules(status, &mut headers);
         listed(&headers, std::iter::empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_added_cookie_is_shown_in_the_line_of_the_clients_cookies() {
+        let mut request = Message::new(FROM_CLIENT);
+        request.modify(&HeaderModifier { add: vec![("Cookie".into(), "c=3".into())], ..HeaderModifier::default() });
+        assert_eq!(request.changes(), [("cookie".to_owned(), vec!["$http_cookie; c=3".to_owned()])]);
     }
 }

@@ -1,7 +1,7 @@
 //! Makes the changes of a plain rule's steps to messages that stay bytes.
 
-use meshgate_core::filter::{apply_rewrite, modify_headers, modify_request_headers};
-use meshgate_core::snapshot::{Filter, HeaderModifier, ResponseDefaults};
+use meshgate_core::filter::{apply_rewrite, modify_headers, modify_request_headers, needs_field};
+use meshgate_core::snapshot::{Filter, ResponseDefaults};
 use meshgate_core::template::RequestVariables;
 use meshgate_http::h1::{EncodedRequest, EncodedResponse};
 
@@ -33,7 +33,7 @@ impl PlainSteps<'_> {
         let mut head = request.edit(|name| {
             self.of_request.iter().any(|filter| match filter {
                 Filter::RequestDefaults(headers) => headers.iter().any(|(own, _)| own.as_str().as_bytes() == name),
-                Filter::RequestHeaders(modifier) => replaces(modifier, name),
+                Filter::RequestHeaders(modifier) => needs_field(modifier, name),
                 Filter::Rewrite(rewrite) => rewrite.hostname.is_some() && name == b"host",
                 _ => false,
             })
@@ -73,7 +73,7 @@ impl PlainSteps<'_> {
             match filter {
                 Filter::ResponseDefaults(defaults) => self.set_defaults(defaults, response),
                 Filter::ResponseHeaders(modifier) => {
-                    response.edit(|name| replaces(modifier, name), |fields| modify_headers(modifier, fields));
+                    response.edit(|name| needs_field(modifier, name), |fields| modify_headers(modifier, fields));
                 }
                 _ => {}
             }
@@ -92,10 +92,4 @@ impl PlainSteps<'_> {
     fn variables(&self) -> RequestVariables<'_> {
         variables_of(self.connection, &self.canonical, &self.parts, self.matched.route)
     }
-}
-
-/// Whether a modifier sets or removes the field with this name. One that it only adds to can stay where it is.
-fn replaces(modifier: &HeaderModifier, name: &[u8]) -> bool {
-    let mut names = modifier.set.iter().map(|(name, _)| name).chain(&modifier.remove);
-    names.any(|it| it.as_bytes().eq_ignore_ascii_case(name))
 }
