@@ -6,7 +6,7 @@
 use http::HeaderName;
 
 use super::plan::{Check, Plan};
-use crate::sanitize::normal_form::{Treatment, lower_name, request_field, response_field};
+use crate::sanitize::normal_form::{Treatment, is_lowered, request_field, response_field};
 use crate::snapshot::{Balancing, Filter};
 use crate::template::Template;
 
@@ -45,8 +45,8 @@ pub(crate) fn is_plain_filter(filter: &Filter) -> bool {
 
 /// Whether the proxy reads no header of this name after the filters, and a head in normal form spells it in one way only.
 fn is_ordinary(name: &str) -> bool {
-    let mut name = name.as_bytes().to_vec();
-    lower_name(&mut name)
+    let name = name.as_bytes().to_ascii_lowercase();
+    is_lowered(&name)
         && request_field(&name) != Treatment::Inspect
         && response_field(&name) != Treatment::Inspect
         && !matches!(&*name, b"host" | b"authorization" | b"date")

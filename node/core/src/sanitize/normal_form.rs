@@ -41,24 +41,6 @@ pub(super) fn lowered(byte: u8) -> u8 {
     LOWER.get(usize::from(byte)).copied().unwrap_or(0)
 }
 
-/// Makes a field name lower case. Returns false, and leaves the name unusable, if it has other punctuation than `-`.
-#[inline]
-pub(crate) fn lower_name(name: &mut [u8]) -> bool {
-    lower_leading_name(name) == name.len()
-}
-
-/// Makes the letters, digits and `-` at the start of a line lower case, and returns their number.
-#[inline(always)]
-pub fn lower_leading_name(line: &mut [u8]) -> usize {
-    for (at, byte) in line.iter_mut().enumerate() {
-        match lowered(*byte) {
-            0 => return at,
-            lower => *byte = lower,
-        }
-    }
-    line.len()
-}
-
 /// Whether a valid field name has only lower-case letters, digits and `-`.
 #[inline]
 pub fn is_lowered(name: &[u8]) -> bool {
@@ -115,8 +97,8 @@ pub fn path_length(target: &str) -> Option<usize> {
 }
 
 /// The normalized host in the value of `Host`, if that is valid.
-pub fn host(value: &[u8]) -> Option<String> {
-    Some(Authority::parse(str::from_utf8(value).ok()?).ok()?.host)
+pub fn host(value: &str) -> Option<String> {
+    Some(Authority::parse(value).ok()?.host)
 }
 
 impl Connection {

@@ -7,6 +7,7 @@
 //! On an implicit route, both messages keep the case of their names and get no headers from the proxy.
 
 mod backoff;
+mod blocks;
 mod edit;
 mod lines;
 mod request;

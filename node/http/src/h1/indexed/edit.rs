@@ -6,7 +6,6 @@
 use http::{HeaderMap, HeaderName, HeaderValue};
 use meshgate_core::sanitize::normal_form;
 
-use super::lines::take_line;
 use super::{EncodedRequest, EncodedResponse, MAX_INDEXED};
 use crate::h1::encode;
 
@@ -25,13 +24,18 @@ pub struct EditedHead<'a> {
     rest: &'a [u8],
 }
 
+/// Takes a line with its line feed from the start of `bytes`. A value that an earlier change has set may have a tab.
+fn take_through_line_feed<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    bytes.split_off(..=memchr::memchr(b'\n', bytes)?)
+}
+
 impl<'a> EditedHead<'a> {
     /// `end` is where the empty line of a message in normal form begins.
     fn new(message: &'a [u8], end: usize, is_named: impl Fn(&[u8]) -> bool) -> Self {
         let (mut head, rest) = message.split_at_checked(end).unwrap_or_default();
-        let first_line = take_line(&mut head).unwrap_or_default();
+        let first_line = take_through_line_feed(&mut head).unwrap_or_default();
         let (mut fields, mut kept) = (HeaderMap::new(), Vec::with_capacity(head.len()));
-        while let Some(line) = take_line(&mut head) {
+        while let Some(line) = take_through_line_feed(&mut head) {
             let name = line.split(|byte| *byte == b':').next().unwrap_or_default();
             if !is_named(name) {
                 kept.extend_from_slice(line);

@@ -3,12 +3,11 @@
 //! The syntax is a strict subset of what the parser for maps accepts. Every line ends with CRLF and has no other control
 //! character. A field is a name of letters, digits and `-`, a colon, one space, and a value without outer spaces.
 
-use meshgate_core::sanitize::normal_form::lower_leading_name;
-
 use super::MAX_INDEXED;
+use super::blocks::{append_lowered_name, text_length};
 use crate::h1::{MAX_FIELDS, framing};
 
-/// A head that is being read. Nothing that it returns is checked for control characters until [`Lines::finish`].
+/// A head that is being read.
 pub(super) struct Lines<'a> {
     input: &'a [u8],
     /// The input after the lines that were read.
@@ -25,19 +24,21 @@ pub(super) struct Lines<'a> {
     pub closes: bool,
 }
 
-/// The field that was just copied.
+/// The field that was just taken.
 pub(super) struct Field<'l, 'a> {
     /// In lower case.
     pub name: &'l [u8],
     pub value: &'a [u8],
-    /// Where the value begins in the output.
+    /// Where the value begins in the output, if the line was copied.
     pub value_at: usize,
 }
 
-/// Takes a line with its line feed from the start of `bytes`.
+/// Takes a line from the start of `bytes`, and returns it without its CRLF. It has no other control character.
 #[inline(always)]
-pub(super) fn take_line<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
-    bytes.split_off(..=memchr::memchr(b'\n', bytes)?)
+fn take_line<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let (line, rest) = bytes.split_at_checked(text_length(bytes))?;
+    *bytes = rest.strip_prefix(b"\r\n")?;
+    Some(line)
 }
 
 impl<'a> Lines<'a> {
@@ -46,7 +47,7 @@ impl<'a> Lines<'a> {
     pub(super) fn begin(input: &'a [u8], max_head: usize, output: Vec<u8>) -> Option<(Self, &'a [u8])> {
         let input = input.get(..max_head.min(MAX_INDEXED)).unwrap_or(input);
         let mut rest = input;
-        let first = take_line(&mut rest)?.strip_suffix(b"\r\n")?;
+        let first = take_line(&mut rest)?;
         let lines = Lines { input, rest, fields: 0, output, last: 0, last_name: &[], body_length: None, closes: false };
         Some((lines, first))
     }
@@ -60,18 +61,37 @@ impl<'a> Lines<'a> {
     /// Copies the next line with its name in lower case. Returns `None` unless it is a field in normal form.
     #[inline(always)]
     pub(super) fn copy(&mut self) -> Option<Field<'_, 'a>> {
-        let line = take_line(&mut self.rest)?;
+        let (value, after_name) = self.take_field()?;
+        self.output.extend_from_slice(after_name);
+        self.last_field(value)
+    }
+
+    /// Like [`Lines::copy`], for a head that is only checked. It replaces the whole output with the name of this field.
+    #[inline(always)]
+    pub(super) fn read(&mut self) -> Option<Field<'_, 'a>> {
+        self.output.clear();
+        let (value, _) = self.take_field()?;
+        self.last_field(value)
+    }
+
+    /// Takes the next field, and copies its name. Returns its value, and all of its line after the name.
+    #[inline(always)]
+    fn take_field(&mut self) -> Option<(&'a [u8], &'a [u8])> {
         self.fields += 1;
         self.last = self.output.len();
-        self.output.extend_from_slice(line);
-        let copy = self.output.get_mut(self.last..)?;
-        let (name, rest) = line.split_at_checked(lower_leading_name(copy))?;
-        let value = rest.strip_prefix(b": ")?.strip_suffix(b"\r\n")?;
+        let (name, after_name) = self.rest.split_at_checked(append_lowered_name(self.rest, &mut self.output))?;
+        (self.last_name, self.rest) = (name, after_name.strip_prefix(b": ")?);
+        let value = take_line(&mut self.rest)?;
         if name.is_empty() || matches!(value, [b' ', ..] | [.., b' ']) || self.fields > MAX_FIELDS {
             return None;
         }
-        self.last_name = name;
-        Some(Field { name: copy.get(..name.len())?, value, value_at: self.last + name.len() + ": ".len() })
+        Some((value, after_name.get(..value.len() + ": \r\n".len())?))
+    }
+
+    #[inline(always)]
+    fn last_field(&self, value: &'a [u8]) -> Option<Field<'_, 'a>> {
+        let name_end = self.last + self.last_name.len();
+        Some(Field { name: self.output.get(self.last..name_end)?, value, value_at: name_end + ": ".len() })
     }
 
     /// Gives the last copy the case that its name was sent with, unless the copy was taken back.
@@ -103,19 +123,11 @@ impl<'a> Lines<'a> {
         (closes || value.eq_ignore_ascii_case(b"keep-alive")).then_some(())
     }
 
-    /// Returns the length of the head, once it [is at its end](Self::is_at_end). Returns `None` if it has any control
-    /// character besides the CRLF of each line.
+    /// The length of the head, once it [is at its end](Self::is_at_end).
     #[inline(always)]
-    pub(super) fn finish(&self) -> Option<usize> {
-        let lines = self.input.get(..self.input.len() - self.rest.len())?;
-        (count_controls(lines) == "\r\n".len() * (1 + self.fields)).then_some(lines.len() + "\r\n".len())
+    pub(super) fn head_length(&self) -> usize {
+        self.input.len() - self.rest.len() + "\r\n".len()
     }
-}
-
-/// Counts in blocks whose sum fits a byte, which the compiler turns into vector instructions.
-fn count_controls(bytes: &[u8]) -> usize {
-    let of_block = |block: &[u8]| block.iter().fold(0_u8, |sum, byte| sum + u8::from(byte.is_ascii_control()));
-    bytes.chunks(224).map(|block| usize::from(of_block(block))).sum()
 }
 
 #[cfg(test)]
@@ -128,7 +140,7 @@ mod tests {
         while !lines.is_at_end() {
             lines.copy()?;
         }
-        assert_eq!(lines.finish()?, head.len());
+        assert_eq!(lines.head_length(), head.len());
         Some(lines.output)
     }
 

@@ -106,14 +106,14 @@ impl IndexedRequest {
         lines.output.extend_from_slice(input.get(..first_line.len() + "\r\n".len())?);
         let mut index = Index { implicit: connection.implicit_mark(), ..Index::default() };
         let authority = index.add_all(&mut lines)?;
-        let (head, rest) = input.split_at_checked(lines.finish()?)?;
+        let (head, rest) = input.split_at_checked(lines.head_length())?;
         let Lines { output: mut bytes, body_length, closes, .. } = lines;
         if body_length.is_none() && needs_length(&method) {
             return None;
         }
 
         let content = rest.get(..body_length.unwrap_or(0))?;
-        let host = normal_form::host(authority)?;
+        let host = normal_form::host(str::from_utf8(authority).ok()?)?;
         if index.implicit.is_none() {
             connection.write_forwarded(authority, &mut bytes);
         }

@@ -58,7 +58,7 @@ impl EncodedResponse {
                 lines.restore_case();
             }
         }
-        let body = input.get(lines.finish()?..)?;
+        let body = input.get(lines.head_length()..)?;
         let is_whole = match lines.body_length {
             // The encoder removes the length of a 204.
             Some(_) if status == StatusCode::NO_CONTENT => false,

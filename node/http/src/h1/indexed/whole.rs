@@ -17,8 +17,8 @@ use crate::h1::head::{self, Scan};
 use crate::h1::{Reply, framing};
 use crate::{Body, HeaderCase};
 
-/// Room for most lines.
-const LINE_BYTES: usize = 1024;
+/// Room for most names of fields.
+const NAME_BYTES: usize = 64;
 
 /// Bytes that should be one sanitized HTTP/1.1 request with its body. They are not checked yet.
 #[derive(Debug)]
@@ -48,13 +48,11 @@ impl WholeRequest {
     /// Returns `None` unless the bytes are exactly one request in normal form. Its names may have any case.
     pub fn check(&self) -> Option<EncodedRequest<'_>> {
         let bytes = &self.bytes[..];
-        let (mut lines, first_line) = Lines::begin(bytes, MAX_INDEXED, Vec::with_capacity(LINE_BYTES))?;
+        let (mut lines, first_line) = Lines::begin(bytes, MAX_INDEXED, Vec::with_capacity(NAME_BYTES))?;
         let head = RequestLine::parse(first_line)?;
         let (mut host, mut length, mut authorization) = (None, None, None);
         while !lines.is_at_end() {
-            // Each copy serves only to classify its name.
-            lines.remove();
-            let Field { name, value, .. } = lines.copy()?;
+            let Field { name, value, .. } = lines.read()?;
             let only = match name {
                 b"host" => &mut host,
                 b"content-length" => &mut length,
@@ -66,7 +64,7 @@ impl WholeRequest {
                 return None;
             }
         }
-        let body = bytes.get(lines.finish()?..)?;
+        let body = bytes.get(lines.head_length()..)?;
         let is_framed = match length {
             Some(length) => framing::parse_length(length) == Some(body.len() as u64),
             None => body.is_empty() && !framing::needs_length(&head.method),

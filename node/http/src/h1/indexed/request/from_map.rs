@@ -29,8 +29,8 @@ impl IndexedRequest {
             && matches!(head.uri.scheme_str(), Some("http" | "https"));
         let target = head.uri.path_and_query().filter(|_| is_usual)?.as_str();
         let path = normal_form::path_length(target)?;
-        let authority = head.uri.authority()?.as_str().as_bytes();
-        let host = normal_form::host(authority)?;
+        let authority = head.uri.authority()?.as_str();
+        let (host, authority) = (normal_form::host(authority)?, authority.as_bytes());
 
         let mut bytes = Vec::with_capacity(FIXED_BYTES + head.headers.len() * FIELD_BYTES);
         bytes.extend_from_slice(head.method.as_str().as_bytes());
