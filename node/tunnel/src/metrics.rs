@@ -3,7 +3,7 @@
 mod resume;
 
 use std::collections::{HashMap, VecDeque};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
 use meshgate_identity::NodeName;
@@ -105,6 +105,8 @@ pub struct TunnelMetrics {
     pub(super) dials: Family<ReasonLabel, Counter>,
     failures: Family<ReasonLabel, Counter>,
     hosted: Family<ReasonLabel, Counter>,
+    /// The counter of `hosted` for the usual result, which saves a lookup for each request.
+    hosted_ok: OnceLock<Counter>,
     shown: Family<ReasonLabel, Counter>,
     heard: Family<ReasonLabel, Counter>,
     pub(super) gossip_dropped: Counter,
@@ -131,6 +133,7 @@ impl Default for TunnelMetrics {
             dials: at_zero(FAILED_DIALS.map(|reason| ReasonLabel { reason })),
             failures: at_zero(FAILURES.map(|reason| ReasonLabel { reason })),
             hosted: Family::default(),
+            hosted_ok: OnceLock::new(),
             shown: at_zero(FAILED_PROOFS.map(|reason| ReasonLabel { reason })),
             heard: Family::default(),
             gossip_dropped: Counter::default(),
@@ -244,7 +247,11 @@ impl TunnelMetrics {
     }
 
     pub(super) fn hosted(&self, reason: &'static str) {
-        self.hosted.get_or_create(&ReasonLabel { reason }).inc();
+        let counter = || self.hosted.get_or_create(&ReasonLabel { reason });
+        match reason {
+            "ok" => self.hosted_ok.get_or_init(|| counter().clone()).inc(),
+            _ => counter().inc(),
+        };
     }
 
     pub(super) fn shown(&self, reason: &'static str) {

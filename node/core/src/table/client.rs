@@ -11,7 +11,7 @@ use crate::admission::GatewayPlan;
 use crate::intent::ServiceHost;
 use crate::resource::{GatewayOptions, Resource};
 use crate::sanitize::{Cidr, forwarded_address};
-use crate::snapshot::{Key, Kind, TrafficSettings, Workload};
+use crate::snapshot::{Key, Kind, Tracing, TrafficSettings, Workload};
 
 const FORWARDED_FOR: &str = "x-forwarded-for";
 
@@ -45,6 +45,12 @@ impl Table {
     /// The options of a Gateway, if it has any.
     pub fn gateway_options(&self, gateway: &Key) -> Option<&Arc<GatewayOptions>> {
         self.gateway_options.get(gateway)
+    }
+
+    /// The tracing settings of a Gateway, if it has any.
+    #[inline]
+    pub fn gateway_tracing(&self, gateway: &Key) -> Option<&Arc<Tracing>> {
+        self.gateway_tracing.get(gateway)
     }
 
     /// Whether a Gateway has `generateRequestID`.

@@ -72,7 +72,7 @@ use crate::sanitize::Canonical;
 use crate::sanitize::path::readings;
 use crate::snapshot::{
     AppProtocol, BackendTls, GatewayAddress, HostPattern, Key, Kind, Listener, Parameters, Protocol, RetryConstraint,
-    SessionAffinity, SnapshotId, Transport, feature,
+    SessionAffinity, SnapshotId, Tracing, Transport, feature,
 };
 
 pub use crate::compat::table::*;
@@ -136,6 +136,8 @@ pub struct Table {
     sticky_sessions: sticky_sessions::StickySessions,
     /// The options of the Gateways that have any.
     gateway_options: SharedMap<Key, Arc<GatewayOptions>>,
+    /// The tracing settings of the Gateways that have any. A lookup in an empty map costs no hashing.
+    gateway_tracing: SharedMap<Key, Arc<Tracing>>,
     services: Services,
     /// The same index for UDP ports.
     datagrams: Services,
@@ -332,6 +334,7 @@ impl Table {
             restricted_pods: restricted_pods::RestrictedPods::default(),
             sticky_sessions: sticky_sessions::StickySessions::default(),
             gateway_options: SharedMap::default(),
+            gateway_tracing: SharedMap::default(),
             services,
             datagrams,
             exposed: exposed::Exposed::default(),

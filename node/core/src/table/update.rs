@@ -155,6 +155,7 @@ impl Table {
 
     fn put_gateway<'a>(&mut self, key: &'a Key, gateway: Option<&'a Gateway>, deferred: &mut Deferred<'a>) {
         deferred.gateways.insert(key, gateway);
+        self.gateway_tracing.set(key.clone(), gateway.and_then(|gateway| gateway.parameters.tracing.clone()));
         if key.kind == Kind::Gateway {
             let options = gateway.map(|gateway| &gateway.options).filter(|it| **it != GatewayOptions::default());
             let identity = options.and_then(|it| it.network_identity.clone());

@@ -16,6 +16,7 @@ thread_local! {
 }
 
 /// Returns a buffer with capacity for [`SIZE`] bytes.
+#[inline]
 pub(super) fn take() -> BytesMut {
     // A recently returned buffer may still share its memory with data that is being written to a client.
     let pooled = POOL.with_borrow_mut(Vec::pop).and_then(|mut buffer| buffer.try_reclaim(SIZE).then_some(buffer));
@@ -23,6 +24,7 @@ pub(super) fn take() -> BytesMut {
 }
 
 /// Moves a buffer into the pool, discarding its contents.
+#[inline]
 pub(super) fn give(buffer: &mut BytesMut) {
     let mut buffer = std::mem::take(buffer);
     buffer.clear();

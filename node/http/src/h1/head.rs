@@ -67,6 +67,7 @@ impl Scan {
 ///
 /// # Errors
 /// The input does not begin with a request. It then still begins with the rejected head.
+#[inline]
 pub(super) fn take_request(
     scan: &mut Scan,
     input: &mut BytesMut,
@@ -78,7 +79,7 @@ pub(super) fn take_request(
     while scan.seen == 0 && input.starts_with(b"\r\n") {
         input.advance(2);
     }
-    if input.as_ref() == b"\r" {
+    if matches!(input.as_ref(), b"" | b"\r") {
         return Ok(None);
     }
     // Bytes past the limit are not examined, so that the result does not depend on how they arrive.

@@ -18,6 +18,7 @@ const LEAST: usize = 1024;
 /// small. Returns the number of bytes read, which is zero at end of stream.
 ///
 /// A read that does not fill the free space tells tokio that the socket is drained, which saves the next system call.
+#[inline]
 pub(super) fn poll_fill<S>(
     stream: &mut S,
     input: &mut BytesMut,

@@ -8,13 +8,14 @@ use std::future::{Future, poll_fn};
 use std::io;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use bytes::BytesMut;
 use http::header::EXPECT;
 use http::{Response, StatusCode, Version, request};
 use meshgate_core::sanitize;
+use meshgate_runtime::coop::YieldOnce;
 use meshgate_runtime::future::boxed;
 use meshgate_runtime::timer::{CoarseTimer, Deadline};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -202,6 +203,7 @@ where
         if shared.lock().ended {
             deadline.push(settings.half_closed);
         }
+        let mut first_turn = YieldOnce::default();
         poll_fn(|cx| {
             let answered = answer.as_mut().poll(cx);
             let mut inner = shared.lock();
@@ -220,6 +222,8 @@ where
             {
                 return Poll::Ready(Err(error));
             }
+            // Watching the client begins with the next turn. The proxy yields after routing, so that turn costs nothing.
+            ready!(first_turn.poll(cx));
             inner.poll_gone(deadline, settings.half_closed, cx).map(|()| Ok(None))
         })
         .await

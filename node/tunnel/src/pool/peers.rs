@@ -15,6 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwap;
+use foldhash::fast::RandomState;
 use meshgate_identity::NodeName;
 use quinn::Connection;
 use tokio::sync::watch;
@@ -52,7 +53,7 @@ const MAX_BACKOFF: Duration = Duration::from_secs(1);
 
 /// All peers. The map is replaced atomically when the directory changes.
 pub(crate) struct Peers {
-    all: ArcSwap<HashMap<NodeName, Arc<Peer>>>,
+    all: ArcSwap<HashMap<NodeName, Arc<Peer>, RandomState>>,
     replaced: watch::Sender<u64>,
     large_streams: Arc<LargeStreams>,
 }
@@ -116,7 +117,7 @@ impl Peers {
     /// connections, which close after the last of them.
     pub(crate) fn replace(&self, me: &NodeName, directory: &HashMap<NodeName, SocketAddr>, metrics: &TunnelMetrics) {
         let old = self.all.load_full();
-        let mut new = HashMap::with_capacity(directory.len());
+        let mut new = HashMap::with_capacity_and_hasher(directory.len(), RandomState::default());
         for (node, address) in directory.iter().filter(|(node, _)| *node != me) {
             let peer = match old.get(node) {
                 Some(peer) if peer.address == *address => peer.clone(),

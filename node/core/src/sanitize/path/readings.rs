@@ -38,12 +38,15 @@ pub fn decoded(path: &str) -> Option<String> {
 }
 
 /// The other paths that backends may take a normalised path for, in the form of [`super::pattern`]. Usually none.
+#[inline]
 pub(crate) fn readings(path: &str) -> Vec<String> {
     // Without an early exit, the compiler examines many bytes at a time.
     let has_empty_segment = path.as_bytes().windows(2).fold(false, |found, pair| found | (pair == b"//"));
-    if !is_odd(path) && !has_empty_segment {
-        return Vec::new();
-    }
+    if has_empty_segment || is_odd(path) { readings_of_odd(path) } else { Vec::new() }
+}
+
+#[cold]
+fn readings_of_odd(path: &str) -> Vec<String> {
     let relevant = relevant(path);
     // Where `..` leads depends on the exact liberties, so every combination counts.
     let mut all: Vec<Liberties> = if hides_dots(path) { (0..=ALL).collect() } else { USUAL.into() };

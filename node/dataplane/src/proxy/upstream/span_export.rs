@@ -57,7 +57,7 @@ pub(crate) fn may_trace(context: &ProxyContext, table: &Table, connection: &Conn
 /// The Gateway's tracing settings, if they turn tracing on or off, and which they do.
 #[inline]
 fn deciding_policy<'t>(table: &'t Table, connection: &ConnectionInfo) -> Option<(&'t Arc<Tracing>, bool)> {
-    let policy = table.parameters(&connection.gateway)?.tracing.as_ref()?;
+    let policy = table.gateway_tracing(&connection.gateway)?;
     Some((policy, policy.enabled?))
 }
 

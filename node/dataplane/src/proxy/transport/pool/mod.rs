@@ -13,6 +13,7 @@ pub(crate) mod login;
 mod websocket;
 
 use std::collections::HashMap;
+use std::hash::{Hash, Hasher};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -82,7 +83,7 @@ pub struct Target {
 }
 
 /// Identifies interchangeable connections.
-#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 struct PoolKey {
     address: SocketAddr,
     /// The ID of the TLS configuration, or 0 for none.
@@ -91,6 +92,21 @@ struct PoolKey {
     client: Option<IpAddr>,
     /// Set for a private connection.
     owner: Option<Owner>,
+}
+
+/// Leaves out the tags of the enums, which a derived hash would mix in one by one.
+impl Hash for PoolKey {
+    #[inline]
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        let PoolKey { address, tls, client, owner } = self;
+        let bits = |address| match address {
+            IpAddr::V4(address) => address.to_bits().into(),
+            IpAddr::V6(address) => address.to_bits(),
+        };
+        (bits(address.ip()), tls ^ u64::from(address.port()).rotate_right(u16::BITS)).hash(state);
+        client.iter().for_each(|client| client.hash(state));
+        owner.iter().for_each(|owner| owner.hash(state));
+    }
 }
 
 /// The keys under which a connection may be kept.
