@@ -62,6 +62,8 @@ CPU, P99 = Traffic(traffic.cpu), Traffic(traffic.tail_latency, paced=True)
 PER_REQUEST, PER_MIB = "µs of CPU per request", "µs of CPU per MiB"
 P50 = "ms at p50"
 ONE_DOWNLOAD = Workload(cross=True, body=LARGE, connections=1)
+IMAGES = Workload(cross=True, body=IMAGE, connections=32)
+BESIDE_DOWNLOADS = Workload(cross=True, connections=1, has_downloads=True)
 DISTANT_CLIENT = OverLink(Link(round_trip_ms=80), ports=[PORT])
 # Its queue holds half of what a round trip does.
 BOTTLENECK = OverLink(LINKS["bottleneck"], share_of_bottleneck)
@@ -97,10 +99,13 @@ ROWS = {
                          Traffic(traffic.spread), Workload(cross=True, threads=2)),
     "link-delay": Row("1 MiB at a round trip of 8 ms", P50, OverLink(LINKS["delay"]), ONE_DOWNLOAD, "nginx", 1.2),
     "link-reorder": Row("1 MiB with 1 % reordering", P50, OverLink(LINKS["reorder"]), ONE_DOWNLOAD, "nginx", 1.3),
-    "link-loss": Row("32 clients, 64 KiB, 0.5 % loss", P50, OverLink(LINKS["loss"]),
-                     Workload(cross=True, body=IMAGE, connections=32), "nginx", 1.3),
+    "link-loss": Row("32 clients, 64 KiB, 0.5 % loss", P50, OverLink(LINKS["loss"]), IMAGES, "nginx", 1.3),
+    "link-loss-free": Row("link-loss without loss", P50, OverLink(Link()), IMAGES, "nginx"),
+    "link-loss-far": Row("link-loss at a round trip of 20 ms", P50, OverLink(Link(round_trip_ms=20, loss=0.005)), IMAGES, "nginx", 1.0),
     "link-mixed": Row("128 B beside 8 downloads, 0.1 % loss", P50, OverLink(Link(loss=0.001), latency_beside_downloads),
-                      Workload(cross=True, connections=1, has_downloads=True), "nginx", 1.0),
+                      BESIDE_DOWNLOADS, "nginx", 1.0),
+    "link-mixed-full": Row("128 B beside 8 downloads that fill a bottleneck", P50, OverLink(LINKS["bottleneck"], latency_beside_downloads),
+                           BESIDE_DOWNLOADS, "nginx", 1.0),
     "link-shared": Row("8 downloads at a bottleneck", SHARE, BOTTLENECK, Workload(cross=True, body=LARGE, connections=8), band=(0.5, 1.5)),
     "link-shared-one": Row("one download at a bottleneck", SHARE, BOTTLENECK, ONE_DOWNLOAD, band=(0.5, 1.5)),
     "link-client": Row("8 MiB to a client at a round trip of 80 ms", P50, DISTANT_CLIENT, Workload(body=VIDEO, connections=1), "nginx"),
