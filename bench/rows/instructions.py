@@ -20,8 +20,8 @@ from testkit.process import Process, output
 ROWS = ("local-128", "local-web", "local-ingress", "local-ingress-h2", "local-filters", "local-h2", "cross-128", "cross-web", "cross-latency",
         "local-policies", "cross-policies", "h1-128", "h1-10k", "tls", "h2")
 # meshgate's instructions for a request, with the default number of requests.
-BUDGETS = {"local-128": 17_900, "local-web": 26_900, "local-ingress": 35_300, "local-ingress-h2": 101_500, "local-filters": 29_500,
-           "local-h2": 44_800, "cross-128": 59_200, "cross-web": 158_800}
+BUDGETS = {"local-128": 16_400, "local-web": 23_600, "local-ingress": 32_100, "local-ingress-h2": 99_600, "local-filters": 28_200,
+           "local-h2": 43_500, "cross-128": 55_200, "cross-web": 150_100}
 BUDGET_REQUESTS = 3200
 BUDGET_TOLERANCE = 1.03
 UNIT = "instructions per request"
