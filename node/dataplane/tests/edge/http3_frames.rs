@@ -1,5 +1,7 @@
 //! How HTTP/3 connections and streams end, tested with raw frames because h3's client hides GOAWAY's stream ID.
 
+use std::time::Duration;
+
 use futures_util::future::join_all;
 use h3::error::Code;
 use meshgate_core::snapshot::AppProtocol;
@@ -123,12 +125,16 @@ async fn after_4096_failed_streams_a_connection_gets_goaway_and_its_requests_fin
 }
 
 #[tokio::test]
-async fn a_refused_upload_that_pauses_is_stopped_without_an_error() {
+async fn a_refused_upload_may_pause_and_is_stopped_without_an_error_at_the_limit() {
     let pod = Backend::start("a").await;
     // A request for another host than the connection's gets 421.
     let (mesh, client) = RawClient::start(&pod, "b.example").await;
-    let (send, _receive) = client.open_upload().await;
-    assert_eq!(timeout(TIMEOUT, send.stopped()).await.unwrap(), Ok(Some(code(Code::H3_NO_ERROR))));
+    let (mut send, _receive) = client.open_upload().await;
+    tokio::time::sleep(Duration::from_secs(7)).await;
+    send.write_all(b"more").await.unwrap();
+    // The write also keeps the connection from its idle timeout, which is as long as the limit.
+    assert_eq!(timeout(2 * TIMEOUT, send.stopped()).await.unwrap(), Ok(Some(code(Code::H3_NO_ERROR))));
+    until("the limit is counted", || mesh.metrics().contains("\"discard_timeout\"} 1\n")).await;
     mesh.stop().await;
 }
 
