@@ -1,13 +1,14 @@
 //! Says which steps can run without a map of the headers.
 //!
-//! The check of a plain step reads no header, so it has the same result for a request whose headers are left out. A plain
-//! step changes only headers that it names.
+//! The check of a plain step reads no header but `Authorization`, so it has the same result for a request whose other
+//! headers are left out. A plain step changes only headers that it names.
 
 use http::HeaderName;
+use http::header::AUTHORIZATION;
 
 use super::plan::{Check, Plan};
-use crate::sanitize::normal_form::{Treatment, is_lowered, request_field, response_field};
-use crate::snapshot::{Balancing, Filter};
+use crate::sanitize::normal_form::{Treatment, is_lowered, is_set_for_ingress, request_field, response_field};
+use crate::snapshot::{Balancing, CredentialSource, Filter, Jwt};
 use crate::template::Template;
 
 /// Whether all steps of a plan are plain, provided that its filters are plain and its match reads no header.
@@ -15,15 +16,16 @@ pub(crate) fn is_plain_plan(plan: &Plan) -> bool {
     plan.admission.iter().chain(&plan.forwarding).all(|step| match step.check {
         Check::Filter(_) | Check::GatewaySteps | Check::Trace | Check::LastSlash | Check::Authorization => true,
         Check::RequestId | Check::IngressHeaders | Check::VerifiedMatch => true,
+        Check::Reserve(_) | Check::RemoveCredentials | Check::Reauthorization => true,
+        Check::RedirectIfInsecure(_) | Check::Exempt | Check::Claims => true,
         // These steps only carry out what a filter that is not plain has decided.
-        Check::RuleResult | Check::RuleHeaders | Check::RemoveCredentials | Check::DirectResponse => true,
-        Check::Reserve(_) | Check::ReserveHeader(_) | Check::Reauthorization | Check::UnderscoreHeaders => false,
-        Check::RedirectWithoutTls(_) | Check::RedirectIfInsecure(_) | Check::Closed => false,
-        Check::Exempt | Check::StillExempt | Check::AnyOf | Check::Claims => false,
+        Check::RuleResult | Check::RuleHeaders | Check::DirectResponse => true,
+        Check::ReserveHeader(_) | Check::UnderscoreHeaders | Check::RedirectWithoutTls(_) => false,
+        Check::Closed | Check::StillExempt | Check::AnyOf => false,
     })
 }
 
-/// Whether a filter of a Gateway, a rule or a backend is plain.
+/// Whether a filter of a Gateway, a policy, a rule or a backend is plain.
 pub(crate) fn is_plain_filter(filter: &Filter) -> bool {
     let is_fixed = |(name, value): &(HeaderName, Template)| is_ordinary(name.as_str()) && value.as_literal().is_some();
     match filter {
@@ -39,8 +41,16 @@ pub(crate) fn is_plain_filter(filter: &Filter) -> bool {
         Filter::Redirect(redirect) => redirect.unless_tls,
         Filter::Rewrite(_) | Filter::Clients(_) | Filter::BodySize(_) => true,
         Filter::Balancing(Balancing::RoundRobin) | Filter::Failover(_) | Filter::Fallback(_) => true,
+        Filter::Jwt(jwt) => is_plain_jwt(jwt),
         _ => false,
     }
+}
+
+/// Whether the token is always in `Authorization`, and no claim goes to a header that another step sets.
+fn is_plain_jwt(jwt: &Jwt) -> bool {
+    let is_free = |name: &HeaderName| name != "x-request-id" && !is_set_for_ingress(name.as_ref());
+    matches!(&jwt.from[..], [CredentialSource::Header { name, .. }] if name == AUTHORIZATION)
+        && jwt.claims.to_headers.iter().all(|(_, name)| is_ordinary(name.as_str()) && is_free(name))
 }
 
 /// Whether the proxy reads no header of this name after the filters, and a head in normal form spells it in one way only.

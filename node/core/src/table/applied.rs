@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use super::policy_filters::{self, PolicyFilters};
 use super::settings::{MergedSettings, SettingsLayer};
+use crate::admission::plain::is_plain_filter;
 use crate::resource::{PolicySettings, RoutePolicy};
 use crate::snapshot::{
     self, AccessRules, BackendSettings, Coding, CodingSettings, Compression, ErrorPage, Filter, Key, PolicyScope,
@@ -178,6 +179,26 @@ impl AppliedPolicies {
     /// The filters of all layers.
     pub(super) fn filters(&self) -> impl Iterator<Item = &Filter> {
         self.layers.iter().flat_map(|layer| &layer.policy.filters)
+    }
+
+    /// Whether all their filters and settings work without a map of the headers.
+    pub(super) fn need_no_map(&self) -> bool {
+        // Without `..`, so that a new feature must be judged here. `backend` and `added` follow from `merged`.
+        let AppliedPolicies {
+            settings,
+            error_pages,
+            sources,
+            merged,
+            layers: _,
+            backend: _,
+            broken: _,
+            added: _,
+            details: _,
+        } = self;
+        error_pages.is_empty()
+            && sources.policies.iter().all(|source| source.runs)
+            && merged.has_only(&["timeouts.", "retry.", "requestHeaders["])
+            && self.filters().chain(settings).all(is_plain_filter)
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::LazyLock;
 
 use http::{HeaderMap, Method};
 
-use super::{Action, Decision, Matched, RequestHead, Table};
+use super::{Action, AppliedPolicies, Decision, Matched, RequestHead, Table};
 use crate::admission::{GatewayPlan, plain};
 use crate::sanitize::path::readings;
 use crate::snapshot::{Backend, Key, Kind};
@@ -74,7 +74,7 @@ impl Action {
             ingress: _,
         } = self;
         matches!(route, Kind::HttpRoute | Kind::Ingress | Kind::IMPLICIT_ROUTE)
-            && policies.is_none()
+            && policies.as_deref().is_none_or(AppliedPolicies::need_no_map)
             && session.is_none()
             && !broken
             && plan.as_deref().is_none_or(plain::is_plain_plan)

@@ -160,6 +160,11 @@ impl MergedSettings {
         self.origins.push(origin);
     }
 
+    /// Whether the name of every setting that has a value begins with one of these prefixes.
+    pub(super) fn has_only(&self, prefixes: &[&str]) -> bool {
+        self.origins.iter().all(|(name, _)| prefixes.iter().any(|prefix| name.starts_with(prefix)))
+    }
+
     /// The settings that have a value, sorted by name, for a rule of `route`.
     pub(super) fn lines(&self, route: &Key) -> Vec<SettingLine> {
         let headers = self.response_headers.iter();

@@ -1,6 +1,7 @@
 //! The short path, and its hand-over to the long one. `.ci/run` also runs all tests of this folder without it.
 
 mod ingress;
+mod policies;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

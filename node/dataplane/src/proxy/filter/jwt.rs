@@ -12,6 +12,8 @@ use meshgate_identity::jwt::{Claims, MAX_TOKEN_BYTES, Token, TokenError};
 use super::request::{FilteredRequest, Routed};
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::authentication::{Event, VerifiedToken, Verifier, unix_time};
+use crate::proxy::state::context::LocalState;
+use crate::proxy::state::view::View;
 
 /// Enforces the rules on verified claims, and makes the claims known to the backend and to later filters.
 pub(super) fn admit(
@@ -19,7 +21,7 @@ pub(super) fn admit(
     rules: &[ClaimRule],
     request: &mut FilteredRequest<'_>,
 ) -> Result<(), LocalReply> {
-    if !(token.is_permitted && token.claims.follow(rules)) {
+    if !token.satisfies(rules) {
         return Err(local_reply::CLAIMS_DENIED);
     }
     for (name, value) in &token.headers {
@@ -46,11 +48,10 @@ pub(super) async fn authenticate(
         return Err(refusal(TokenError::TooLarge));
     }
     let routed = request.routed;
-    let verifier = routed.view.authentication.verifier(&routed.view.table, jwt);
-    let verified = match routed.local.tokens.get(&verifier.digest(token), unix_time()) {
+    let verified = match request.verified_token.take().or_else(|| cached(jwt, token, routed.local, routed.view)) {
         Some(cached) => cached,
         // Boxed, to keep the future of every other request small.
-        None => Box::pin(verify(jwt, token, verifier, routed)).await?,
+        None => Box::pin(verify(jwt, token, routed)).await?,
     };
     for other in Reserved::unverified(jwt, token, request.parts, routed.canonical) {
         request.withheld.add(other, request.parts);
@@ -58,15 +59,20 @@ pub(super) async fn authenticate(
     admit(&verified, rules, request).map_err(LocalReply::for_insufficient_scope)
 }
 
+/// The token, if this thread has verified it with the filter's current keys, and it has not expired.
+pub(super) fn cached(jwt: &Arc<Jwt>, token: &[u8], local: &LocalState, view: &View) -> Option<Arc<VerifiedToken>> {
+    local.tokens.get(&view.authentication.verifier(&view.table, jwt).digest(token), unix_time())
+}
+
 /// Verifies a token and caches it. If a newer key set might have its key, waits for that.
 async fn verify(
     jwt: &Arc<Jwt>,
     text: &[u8],
-    mut verifier: Arc<Verifier>,
     Routed { local, view, .. }: Routed<'_>,
 ) -> Result<Arc<VerifiedToken>, LocalReply> {
     let (context, token) = (local.context(), Token::parse(text).map_err(refusal)?);
     let state = &context.policies.authentication;
+    let mut verifier = view.authentication.verifier(&view.table, jwt);
     let mut checked = check(jwt, &verifier, &token);
     if let Err(failure) = &checked
         && !failure.outdated.is_empty()

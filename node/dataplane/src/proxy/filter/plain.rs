@@ -1,43 +1,52 @@
-//! Runs the admission plan of a [plain rule](Table::plain_rule) for a request that stays bytes.
+//! Runs the admission plan of a [plain rule](meshgate_core::table::Table::plain_rule) for a request that stays bytes.
 //!
-//! Core checks the steps as it does for any request, but sees no headers. Every refusal, and every need that is not
-//! listed here, leaves the request to the long path.
+//! Core checks the steps as it does for any request, but sees no header except `Authorization`. Every refusal, and every
+//! need that is not listed here, leaves the request to the long path.
 
 mod edits;
+mod token;
 
 use std::net::IpAddr;
+use std::sync::Arc;
 
+use http::header::AUTHORIZATION;
 use http::{HeaderValue, request};
 use meshgate_core::admission::{GatewayPlan, Need, Phase, Progress, Request, Run};
 use meshgate_core::balance::Strategy;
 use meshgate_core::evaluate::Plan;
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::{Balancing, Failover, Filter, Kind};
-use meshgate_core::table::{Matched, Table};
+use meshgate_core::table::Matched;
 use meshgate_http::h1::IndexedRequest;
 
 use super::new_request_id;
-use crate::proxy::state::context::ConnectionInfo;
+use crate::proxy::state::authentication::VerifiedToken;
+use crate::proxy::state::context::{ConnectionInfo, LocalState};
+use crate::proxy::state::view::View;
 pub(crate) use edits::EditBuffers;
 
 /// What the steps of a rule do to one request.
 pub(crate) struct PlainSteps<'a> {
-    table: &'a Table,
+    local: &'a LocalState,
+    view: &'a View,
     connection: &'a ConnectionInfo,
     gateway: Option<&'a GatewayPlan>,
     matched: &'a Matched<'a>,
     request: &'a IndexedRequest,
-    /// The request's method, and no headers.
+    /// The request's method. It has only the header `Authorization`, and only if a filter reads that.
     parts: request::Parts,
     canonical: Canonical,
     body_length: u64,
     sets_ingress_headers: bool,
+    removes_authorization: bool,
     /// The filters that change the request, in their order.
     of_request: Vec<&'a Filter>,
     /// The filters that change the response, in their order.
     of_response: Vec<&'a Filter>,
     /// The ID that the request is given.
     pub request_id: Option<HeaderValue>,
+    /// The token that has admitted the request.
+    pub token: Option<Arc<VerifiedToken>>,
     pub strategy: Option<Strategy>,
     pub failover: Option<&'a Failover>,
 }
@@ -51,7 +60,8 @@ impl<'a> PlainSteps<'a> {
 
     /// Runs the steps before the choice of a backend, for a request that the Gateway's AuthorizationPolicies allow.
     pub(crate) fn admit(
-        table: &'a Table,
+        local: &'a LocalState,
+        view: &'a View,
         connection: &'a ConnectionInfo,
         matched: &'a Matched<'a>,
         request: &'a IndexedRequest,
@@ -64,9 +74,10 @@ impl<'a> PlainSteps<'a> {
         // The edits expect names in lower case.
         let encoded = Some(request.encoded()).filter(|request| request.implicit.is_none())?;
         let mut steps = Box::new(PlainSteps {
-            table,
+            local,
+            view,
             connection,
-            gateway: table.gateway_plan(&connection.gateway, matched.route),
+            gateway: view.table.gateway_plan(&connection.gateway, matched.route),
             matched,
             request,
             parts: http::Request::new(()).into_parts().0,
@@ -80,13 +91,18 @@ impl<'a> PlainSteps<'a> {
             },
             body_length: encoded.body_length as u64,
             sets_ingress_headers: false,
+            removes_authorization: false,
             of_request: Vec::new(),
             of_response: Vec::new(),
             request_id: generates_id.then(new_request_id),
+            token: None,
             strategy: None,
             failover: None,
         });
         steps.parts.method = encoded.method;
+        if let Some(value) = encoded.authorization.filter(|_| matched.action.reserves_credentials()) {
+            steps.parts.headers.insert(AUTHORIZATION, HeaderValue::from_bytes(value).ok()?);
+        }
         steps.run(Phase::Admission)?;
         Some(steps)
     }
@@ -97,11 +113,16 @@ impl<'a> PlainSteps<'a> {
     }
 
     fn run(&mut self, phase: Phase) -> Option<()> {
-        let mut run = Run::new(self.table, self.gateway, self.matched, phase, Progress::default());
+        let mut run = Run::new(&self.view.table, self.gateway, self.matched, phase, Progress::default());
         while let Some(need) = run.next_need(self).ok()? {
             match need {
-                // No plain filter reserves a credential.
-                Need::Authorization | Need::RemoveCredentials => {}
+                // The AuthorizationPolicies have decided without headers, so no identity header can change their verdict.
+                Need::Authorization | Need::Reauthorization(_) => {}
+                Need::Reserve(reserved) => self.reserve(reserved)?,
+                Need::Token(jwt, token, rules) => self.authenticate(jwt, token.as_bytes(), rules)?,
+                Need::Claims(rules) if self.token.as_ref()?.claims.follow(rules) => {}
+                // The credential is removed with the other changes to the request.
+                Need::RemoveCredentials => {}
                 Need::RequestId if self.request.request_id().is_some() => {}
                 Need::RequestId => _ = self.request_id.get_or_insert_with(new_request_id),
                 Need::IngressHeaders if !self.request.has_ingress_header() => self.sets_ingress_headers = true,

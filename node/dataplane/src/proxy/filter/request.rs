@@ -22,7 +22,7 @@ use super::rules::Planned;
 use super::upstream::UpstreamSettings;
 use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::local_reply::{self, LocalReply};
-use crate::proxy::state::authentication::Identity;
+use crate::proxy::state::authentication::{Identity, VerifiedToken};
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
 use crate::proxy::state::limits::ConcurrencyPermit;
 use crate::proxy::state::view::View;
@@ -77,6 +77,8 @@ pub(crate) struct FilteredRequest<'a> {
     pub gateway_policy: Option<Arc<Key>>,
     /// The index of the backend, if the short path has chosen it.
     pub chosen_backend: Option<usize>,
+    /// The token with which the short path has admitted the request. It may have expired since the pod got the request.
+    pub verified_token: Option<Arc<VerifiedToken>>,
     /// What the steps so far have decided.
     pub progress: Progress<'a>,
     /// For a subrequest, the policies that have admitted the client's request already.
@@ -117,6 +119,7 @@ impl<'a> FilteredRequest<'a> {
             is_denied_by_gateway: false,
             gateway_policy: None,
             chosen_backend: None,
+            verified_token: None,
             progress: Progress::default(),
             passed_policies: &[],
             uses_fallback: false,

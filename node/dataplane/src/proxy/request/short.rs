@@ -165,7 +165,7 @@ impl<'a> Short<'a> {
         let ruling = connection.ruling_without_headers(table, request.method(), original)?;
         ruling.result().ok()?;
         let mut steps = match PlainSteps::are_needed(connection, &matched) {
-            true => Some(PlainSteps::admit(table, connection, &matched, request)?),
+            true => Some(PlainSteps::admit(local, view, connection, &matched, request)?),
             false => None,
         };
         // From here on the long path must keep this backend. A second draw would favour those that the short path serves.
@@ -194,8 +194,7 @@ impl<'a> Short<'a> {
         Some(match result {
             Ok(response) => Served::Encoded(response, exchange),
             Err(first) => {
-                let request_id = steps.as_ref().and_then(|steps| steps.request_id.clone());
-                let hand_over = HandOver { matched: &matched, backend, request_id, first, exchange };
+                let hand_over = HandOver { matched: &matched, backend, steps: steps.as_deref(), first, exchange };
                 Served::HandedOver(Box::new(Box::pin(self.hand_over(hand_over, parts)).await))
             }
         })

@@ -29,6 +29,11 @@ fn take_through_line_feed<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     bytes.split_off(..=memchr::memchr(b'\n', bytes)?)
 }
 
+/// Whether `lines` begin with a field of this name.
+fn begin_with_field(lines: &[u8], name: &HeaderName) -> bool {
+    lines.get(name.as_str().len()) == Some(&b':') && lines.starts_with(name.as_ref())
+}
+
 impl<'a> EditedHead<'a> {
     /// `end` is where the empty line of a message in normal form begins.
     fn new(message: &'a [u8], end: usize, is_named: impl Fn(&[u8]) -> bool) -> Self {
@@ -70,6 +75,12 @@ impl<'a> EncodedRequest<'a> {
         self.bytes.len().saturating_sub(self.body_length + "\r\n".len())
     }
 
+    /// Whether the head has a field of this name. Its names must be in lower case, which they are not on an implicit route.
+    pub fn has_field(&self, name: &HeaderName) -> bool {
+        let head = self.bytes.get(..self.head_end()).unwrap_or_default();
+        memchr::memchr_iter(b'\n', head).any(|end| begin_with_field(head.get(end + 1..).unwrap_or_default(), name))
+    }
+
     /// Writes the request with further fields into `buffer`. The fields must leave its framing alone.
     #[inline]
     pub fn extended<'f>(
@@ -85,7 +96,7 @@ impl<'a> EncodedRequest<'a> {
         EncodedRequest { bytes: buffer, ..self.clone() }
     }
 
-    /// Begins to change the fields for whose lower-case names `is_named` holds. `Authorization` must not be among them.
+    /// Begins to change the fields for whose lower-case names `is_named` holds. [`Self::authorization`] keeps its value.
     pub fn edit(&self, is_named: impl Fn(&[u8]) -> bool) -> EditedHead<'a> {
         EditedHead::new(self.bytes, self.head_end(), is_named)
     }
@@ -105,13 +116,11 @@ impl<'a> EncodedRequest<'a> {
 impl EncodedResponse {
     /// Removes all fields with this name, which must not be one that frames the message.
     pub fn remove(&mut self, name: &HeaderName) {
-        let name = name.as_str().as_bytes();
-        let is_named = |line: &[u8]| line.get(name.len()) == Some(&b':') && line.starts_with(name);
         let mut start = 0;
         while let Some(rest) = self.bytes.get(start..self.head_end)
             && let Some(last) = memchr::memchr(b'\n', rest)
         {
-            if is_named(rest) {
+            if begin_with_field(rest, name) {
                 self.bytes.drain(start..=start + last);
                 self.head_end -= last + 1;
             } else {

@@ -1,5 +1,7 @@
 //! Makes the changes of a plain rule's steps to messages that stay bytes.
 
+use http::header::AUTHORIZATION;
+use http::{HeaderName, HeaderValue};
 use meshgate_core::filter::{apply_rewrite, modify_headers, modify_request_headers, needs_field};
 use meshgate_core::snapshot::{Filter, ResponseDefaults};
 use meshgate_core::template::RequestVariables;
@@ -27,17 +29,13 @@ impl PlainSteps<'_> {
     ) -> Option<EncodedRequest<'b>> {
         let EditBuffers { with_own_headers, filtered, path } = buffers;
         let request = self.add_own_headers(request, with_own_headers);
-        if self.of_request.is_empty() {
+        if self.of_request.is_empty() && !self.removes_authorization {
             return Some(request);
         }
-        let mut head = request.edit(|name| {
-            self.of_request.iter().any(|filter| match filter {
-                Filter::RequestDefaults(headers) => headers.iter().any(|(own, _)| own.as_str().as_bytes() == name),
-                Filter::RequestHeaders(modifier) => needs_field(modifier, name),
-                Filter::Rewrite(rewrite) => rewrite.hostname.is_some() && name == b"host",
-                _ => false,
-            })
-        });
+        let mut head = request.edit(|name| self.changes_request_field(name));
+        if self.removes_authorization {
+            head.fields.remove(AUTHORIZATION);
+        }
         for filter in &self.of_request {
             match filter {
                 Filter::RequestDefaults(headers) => {
@@ -55,16 +53,28 @@ impl PlainSteps<'_> {
         request.with(&head, path.as_deref().unwrap_or(request.path), filtered)
     }
 
-    /// Adds the request's ID and the headers of an Ingress. The request has no headers with their names.
+    fn changes_request_field(&self, name: &[u8]) -> bool {
+        let is_named_by = |filter: &&Filter| match filter {
+            Filter::RequestDefaults(headers) => headers.iter().any(|(own, _)| own.as_str().as_bytes() == name),
+            Filter::RequestHeaders(modifier) => needs_field(modifier, name),
+            Filter::Rewrite(rewrite) => rewrite.hostname.is_some() && name == b"host",
+            _ => false,
+        };
+        self.removes_authorization && name == b"authorization" || self.of_request.iter().any(is_named_by)
+    }
+
+    /// Adds the request's ID, the headers of an Ingress and a token's claims. The request has no headers with their names.
     fn add_own_headers<'b>(&self, request: &EncodedRequest<'b>, buffer: &'b mut Vec<u8>) -> EncodedRequest<'b> {
-        if self.request_id.is_none() && !self.sets_ingress_headers {
+        let claims: &[(HeaderName, HeaderValue)] = self.token.as_ref().map_or(&[], |token| &token.headers);
+        if self.request_id.is_none() && !self.sets_ingress_headers && claims.is_empty() {
             return request.clone();
         }
         let id_name = REQUEST_ID;
         let id = self.request_id.iter().map(|id| (&id_name, id));
         let of_ingress =
             self.sets_ingress_headers.then(|| ingress_headers::of_connection(self.connection, &self.parts.headers));
-        request.extended(id.chain(of_ingress.iter().flatten().map(|(name, value)| (name, value))), buffer)
+        let others = of_ingress.iter().flatten().chain(claims).map(|(name, value)| (name, value));
+        request.extended(id.chain(others), buffer)
     }
 
     /// Changes the pod's response.

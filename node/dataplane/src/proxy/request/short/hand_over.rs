@@ -2,7 +2,7 @@
 
 use std::sync::atomic::Ordering;
 
-use http::{HeaderValue, Response, request};
+use http::{Response, request};
 use meshgate_core::table::Matched;
 use meshgate_http::h1;
 
@@ -11,6 +11,7 @@ use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
+use crate::proxy::filter::plain::PlainSteps;
 use crate::proxy::filter::{self, FilteredRequest, REQUEST_ID};
 use crate::proxy::local_reply;
 use crate::proxy::request::accel_redirect::{self, OriginalHead};
@@ -22,7 +23,7 @@ use crate::proxy::upstream::first_attempt::FirstAttempt;
 pub(super) struct HandOver<'a> {
     pub matched: &'a Matched<'a>,
     pub backend: usize,
-    pub request_id: Option<HeaderValue>,
+    pub steps: Option<&'a PlainSteps<'a>>,
     pub first: Option<Box<FirstAttempt<'a>>>,
     pub exchange: Box<Exchange>,
 }
@@ -35,7 +36,7 @@ impl Short<'_> {
         parts: Option<&mut request::Parts>,
     ) -> Response<ResponseBody> {
         let Short { local, connection, view, request, version, interim } = self;
-        let HandOver { matched, backend, request_id, first, mut exchange } = hand_over;
+        let HandOver { matched, backend, steps, first, mut exchange } = hand_over;
         let mut parsed = None;
         let (parts, body) = match parts {
             Some(parts) => (parts, h1::Body::empty()),
@@ -48,7 +49,7 @@ impl Short<'_> {
             Ok(canonical) => canonical,
             Err(refused) => return send_local_reply(local.context(), exchange, &local_reply::refused(refused)),
         };
-        if let Some(id) = request_id {
+        if let Some(id) = steps.and_then(|steps| steps.request_id.clone()) {
             parts.headers.insert(REQUEST_ID, id);
         }
         let declared_length = request.encoded().body_length as u64;
@@ -62,6 +63,7 @@ impl Short<'_> {
         let mut request = FilteredRequest::new(routed, parts);
         request.put_body(ClientBody::H1(body));
         request.chosen_backend = Some(backend);
+        request.verified_token = steps.and_then(|steps| steps.token.clone());
         // The steps have passed already. They run again for their changes to the map, and for their hooks.
         let response = match filter::admit(&mut request).await {
             Ok(()) => dispatch::to_backend(&mut request, interim, exchange, first).await,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use http::{HeaderName, HeaderValue};
-use meshgate_core::snapshot::ClaimRules;
+use meshgate_core::snapshot::{ClaimRule, ClaimRules};
 use meshgate_identity::jwt::Claims;
 use parking_lot::Mutex;
 use quick_cache::Weighter;
@@ -19,8 +19,8 @@ const ENTRY_BYTES: usize = 256;
 pub(crate) struct VerifiedToken {
     pub claims: Arc<Claims>,
     /// Whether all requirements hold.
-    pub is_permitted: bool,
-    /// The headers for the backend.
+    is_permitted: bool,
+    /// The headers for the backend, each name once.
     pub headers: Vec<(HeaderName, HeaderValue)>,
     expires: Option<u64>,
     /// An estimate of its memory, in bytes.
@@ -30,7 +30,11 @@ pub(crate) struct VerifiedToken {
 impl VerifiedToken {
     pub(crate) fn new(claims: Claims, rules: &ClaimRules) -> Self {
         let header = |(claim, name): &(String, HeaderName)| Some((name.clone(), claims.header_value(claim)?));
-        let headers: Vec<_> = rules.to_headers.iter().filter_map(header).collect();
+        let mut headers: Vec<(HeaderName, HeaderValue)> = Vec::new();
+        for (name, value) in rules.to_headers.iter().filter_map(header) {
+            headers.retain(|(earlier, _)| *earlier != name);
+            headers.push((name, value));
+        }
         let header_bytes: usize = headers.iter().map(|header| size_of_val(header) + header.1.len()).sum();
         VerifiedToken {
             is_permitted: rules.require.iter().all(|requirement| claims.satisfies(requirement)),
@@ -39,6 +43,11 @@ impl VerifiedToken {
             expires: claims.expires(),
             claims: Arc::new(claims),
         }
+    }
+
+    /// Whether its claims meet the filter's requirements and these further rules.
+    pub(crate) fn satisfies(&self, rules: &[ClaimRule]) -> bool {
+        self.is_permitted && self.claims.follow(rules)
     }
 }
 
