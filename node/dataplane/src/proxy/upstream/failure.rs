@@ -8,6 +8,13 @@ use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::reason::REVOKED;
 use crate::proxy::transport::fault::Fault;
 
+const POLICY_CHANGED: LocalReply = LocalReply::error(
+    StatusCode::FORBIDDEN,
+    REVOKED,
+    "a restriction was added while this request was running; the backend may have received it. If a new request is \
+     refused too, its reply names the kind of restriction",
+);
+
 /// GEP-3388 requires the status.
 const BUDGET_SPENT: LocalReply = LocalReply::error(
     StatusCode::SERVICE_UNAVAILABLE,
@@ -58,7 +65,7 @@ impl Failure {
             Failure::Refused => local_reply::ALL_REFUSED,
             Failure::Handshake => local_reply::TLS_FAILED,
             Failure::Denied(reason) => local_reply::denied(reason),
-            Failure::Revoked => local_reply::denied(REVOKED),
+            Failure::Revoked => POLICY_CHANGED,
             Failure::Broken(fault) => fault.reply(),
             Failure::Timeout => local_reply::TIMEOUT,
             Failure::BudgetSpent => BUDGET_SPENT,
