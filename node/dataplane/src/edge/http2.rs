@@ -396,8 +396,8 @@ fn fail_response(outgoing: Outgoing, body: &mut ResponseBody, client: &Client, e
 
 /// Adds `Content-Length` to a response that lacks it, if the length is known.
 fn declare_length(head: &mut response::Parts, length: Option<u64>) {
-    if let Some(length) = length {
-        head.headers.entry(CONTENT_LENGTH).or_insert_with(|| length.into());
+    if let Some(length) = length.filter(|_| !head.headers.contains_key(CONTENT_LENGTH)) {
+        head.headers.insert(CONTENT_LENGTH, length.into());
     }
 }
 

@@ -13,6 +13,7 @@ use meshgate_core::sanitize;
 use meshgate_core::snapshot::{GatewayAddress, Kind, Parameters, Protocol};
 use meshgate_http::h1::{self, Closing, Interim, Socket};
 use meshgate_http::relay::{self, SmallWrites};
+use meshgate_runtime::future::boxed;
 use meshgate_runtime::memory::sockets;
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -48,16 +49,16 @@ pub(super) async fn serve_from(worker: Arc<Worker>, accepted: Accepted, pod: Opt
     }
     let ended = match bound.protocol {
         // Each branch is boxed, so that a connection holds only the memory that its protocol needs.
-        Protocol::Http => Box::pin(plain(&worker, &bound.closing, Arc::new(info), pod, stream)).await,
+        Protocol::Http => boxed(|| plain(&worker, &bound.closing, Arc::new(info), pod, stream)).await,
         Protocol::Https if layer4::relays_some_names(&worker, &bound) => {
-            Box::pin(layer4::tls(&worker, &bound, info, stream)).await
+            boxed(|| layer4::tls(&worker, &bound, info, stream)).await
         }
-        Protocol::Https => match Box::pin(accept_tls(&worker, &mut info, stream)).await {
-            Ok(stream) => Box::pin(tls(&worker, &bound.closing, Arc::new(info), stream)).await,
+        Protocol::Https => match boxed(|| accept_tls(&worker, &mut info, stream)).await {
+            Ok(stream) => boxed(|| tls(&worker, &bound.closing, Arc::new(info), stream)).await,
             Err(error) => Err(error),
         },
-        Protocol::Tls | Protocol::TlsPassthrough => Box::pin(layer4::tls(&worker, &bound, info, stream)).await,
-        Protocol::Tcp => Box::pin(layer4::tcp(&worker, &bound, (client, dialled), stream)).await,
+        Protocol::Tls | Protocol::TlsPassthrough => boxed(|| layer4::tls(&worker, &bound, info, stream)).await,
+        Protocol::Tcp => boxed(|| layer4::tcp(&worker, &bound, (client, dialled), stream)).await,
         // UDP listeners have no connections.
         Protocol::Udp => Ok(()),
     };
@@ -200,7 +201,7 @@ async fn plain(
         () = close_grace_elapsed(worker, closing) => return Ok(()),
     };
     if is_h2 {
-        Box::pin(http2::serve(worker, closing, info, pod, stream)).await
+        boxed(|| http2::serve(worker, closing, info, pod, stream)).await
     } else {
         h1(worker, closing, info, pod.as_deref(), stream.inner, stream.prefix, silence).await
     }
@@ -243,7 +244,7 @@ where
 {
     let is_h2 = stream.get_ref().1.alpn_protocol() == Some(b"h2");
     if is_h2 {
-        Box::pin(http2::serve(worker, closing, info, None, stream)).await
+        boxed(|| http2::serve(worker, closing, info, None, stream)).await
     } else {
         let silence = first_byte_timeout(worker, &info);
         h1(worker, closing, info, None, stream, BytesMut::new(), silence).await

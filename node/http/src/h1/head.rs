@@ -67,7 +67,7 @@ impl Scan {
 ///
 /// # Errors
 /// The input does not begin with a request. It then still begins with the rejected head.
-#[inline]
+#[inline(always)]
 pub(super) fn take_request(
     scan: &mut Scan,
     input: &mut BytesMut,

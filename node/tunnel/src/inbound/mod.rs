@@ -166,7 +166,7 @@ impl StreamServer {
         writer: &mut FrameWriter,
         mut reader: FrameReader,
     ) -> Result<Served, StreamError> {
-        let Some(opening) = within(OPENING_TIMEOUT, opening(&mut reader)).await else {
+        let Some(opening) = within(OPENING_TIMEOUT, pin!(opening(&mut reader))).await else {
             writer.reset(TIMED_OUT);
             return Ok(Served::Done("too_late"));
         };
@@ -190,8 +190,7 @@ impl StreamServer {
             return refuse(writer, StreamRefusal::Overloaded).await;
         }
         let open = OpenStream::count();
-        let stream = self.stream(origin, header, opened, (&mut *writer, reader));
-        let mut served = until(ended.as_ref(), pin!(stream)).await;
+        let mut served = until(ended.as_ref(), pin!(self.stream(origin, header, opened, (&mut *writer, reader)))).await;
         if let Some(Ok(Served::Deferred(request))) = &mut served {
             request.expired.clone_from(&ended);
         }

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures_util::FutureExt as _;
 use meshgate_identity::{NodeName, WorkloadCertificate};
-use meshgate_runtime::timer::within;
-use quinn::{RecvStream, SendStream};
+use quinn::{ConnectionError, RecvStream, SendStream};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::timeout;
 
@@ -71,13 +71,9 @@ impl Tunnel {
                 shard.request(&pool);
             }
             let speaker = self.shared.principal_number(slot.link(), principal, earlier).await?;
-            let opened = tokio::select! {
-                biased;
-                // This connection may stay full as long as its streams last, so the choice is made again on each tick.
-                opened = within(TICK, slot.link().connection.open_bi()) => opened,
-                // Another connection may have a free stream already.
-                true = async { slot.link().mark_exhausted() } => None,
-                () = pool.grows_beyond(class, links) => None,
+            let opened = match slot.link().connection.open_bi().now_or_never() {
+                None => Box::pin(wait_for_stream(&slot, pool.grows_beyond(class, links))).await,
+                opened => opened,
             };
             match opened {
                 Some(Ok((send, receive))) => {
@@ -156,5 +152,20 @@ impl Tunnel {
             Ok(()) => Err(TunnelFailureKind::Unreachable(peer.unreachable().unwrap_or_default())),
             Err(_) => Err(TunnelFailureKind::Unreachable(format!("no connection within {CONNECT_TIMEOUT:?}"))),
         }
+    }
+}
+
+/// Waits for a stream on a full connection. Returns `None` when it is time to choose a connection again.
+async fn wait_for_stream(
+    slot: &Slot,
+    pool_grows: impl Future<Output = ()>,
+) -> Option<Result<(SendStream, RecvStream), ConnectionError>> {
+    tokio::select! {
+        biased;
+        // This connection may stay full as long as its streams last, so the choice is made again on each tick.
+        opened = timeout(TICK, slot.link().connection.open_bi()) => opened.ok(),
+        // Another connection may have a free stream already.
+        true = async { slot.link().mark_exhausted() } => None,
+        () = pool_grows => None,
     }
 }

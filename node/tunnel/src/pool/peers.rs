@@ -223,8 +223,8 @@ impl Peer {
         let window = ordinary_window(class);
         let ordinary = || links.iter().filter(|link| (link.underlay, link.window) == (below, window));
         let usable = || ordinary().filter(|link| link.takes(class) && !link.is_retired());
-        usable().count() < MAX_LINKS
-            && usable().all(|link| link.is_exhausted() || link.streams.load(Ordering::Relaxed) >= GROW_AT)
+        usable().all(|link| link.is_exhausted() || link.streams.load(Ordering::Relaxed) >= GROW_AT)
+            && usable().count() < MAX_LINKS
     }
 
     /// Whether UDP seems blocked for a class: no UDP connection is healthy, and one is going silent, a dial has

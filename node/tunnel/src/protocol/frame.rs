@@ -200,7 +200,7 @@ impl FrameWriter {
     pub(crate) fn queue(&mut self, kind: Kind, write: impl FnOnce(&mut BytesMut)) {
         let start = self.scratch.len();
         if self.scratch.capacity() == 0 {
-            self.scratch.reserve(HEADS);
+            self.scratch = BytesMut::with_capacity(HEADS);
         }
         self.scratch.put_u8(kind as u8);
         self.scratch.put_u32(0);

@@ -38,11 +38,11 @@ impl<'a> Value<'a> {
 pub(super) fn next_field<'a>(message: &mut &'a [u8]) -> Result<Option<(u32, Value<'a>)>, Malformed> {
     let (tag, wire_type, number) = match **message {
         [] => return Ok(None),
-        // The usual case: the key and the number or length have one byte each.
-        [key @ 8..0x80, number @ ..0x80, ref rest @ ..] if matches!(key & 7, 0 | 2) => {
+        // The usual case: the key has one byte.
+        [key @ 8..0x80, ref rest @ ..] if matches!(key & 7, 0 | 2) => {
             *message = rest;
             let wire_type = if key & 7 == 0 { WireType::Varint } else { WireType::LengthDelimited };
-            (u32::from(key >> 3), wire_type, u64::from(number))
+            (u32::from(key >> 3), wire_type, take_number(message)?)
         }
         _ => long_field(message).map_err(|_| INVALID)?,
     };
@@ -54,6 +54,20 @@ pub(super) fn next_field<'a>(message: &mut &'a [u8]) -> Result<Option<(u32, Valu
         _ => Value::Other,
     };
     Ok(Some((tag, value)))
+}
+
+/// Takes a varint. One of up to three bytes, such as a port, needs no call.
+#[inline(always)]
+fn take_number(message: &mut &[u8]) -> Result<u64, Malformed> {
+    let bits = |byte: u8, position: u32| u64::from(byte & 0x7f) << (7 * position);
+    let (number, rest) = match **message {
+        [a @ ..0x80, ref rest @ ..] => (bits(a, 0), rest),
+        [a, b @ ..0x80, ref rest @ ..] => (bits(a, 0) | bits(b, 1), rest),
+        [a, b, c @ ..0x80, ref rest @ ..] => (bits(a, 0) | bits(b, 1) | bits(c, 2), rest),
+        _ => return decode_varint(message).map_err(|_| INVALID),
+    };
+    *message = rest;
+    Ok(number)
 }
 
 fn long_field(message: &mut &[u8]) -> Result<(u32, WireType, u64), prost::DecodeError> {
@@ -111,7 +125,7 @@ mod tests {
 
     #[test]
     fn fields_of_any_size_are_read_as_prost_writes_them() {
-        for (tag, length) in [(1, 0), (15, 127), (16, 127), (15, 128), (100, 20_000)] {
+        for (tag, length) in [(1, 0), (15, 127), (16, 127), (15, 128), (1, 16_383), (1, (1 << 21) - 1), (100, 20_000)] {
             let (value, mut ours, mut theirs) = (vec![7; length], BytesMut::new(), BytesMut::new());
             put_always(tag, &value, &mut ours);
             put_number(tag, length as u64 + 1, &mut ours);

@@ -86,7 +86,7 @@ impl<'a> FirstAttempt<'a> {
             exchange.count_body().store(request.body_length as u64, Ordering::Relaxed);
         }
         let is_final = |status: StatusCode| !plan.policy.covers(status.as_u16());
-        let result = match way {
+        let result = match &way {
             Way::Direct(target) => exchange_directly(&sender.local.pool, target, request, &mut deadline, is_final)
                 .await
                 .map_err(Begun::Direct),
@@ -120,12 +120,9 @@ fn shortest(timeouts: Timeouts) -> Option<Duration> {
     [request, backend_request, idle, send].into_iter().flatten().filter_map(positive).min()
 }
 
-/// Takes a pooled connection, or dials. The error is the dial to go on with.
-async fn connect(pool: &Pool, target: Target, deadline: &mut Deadline) -> Result<Lease<'static>, BegunConnection> {
-    if let Some(lease) = pool.idle(&target) {
-        return Ok(lease);
-    }
-    let pool = pool.clone();
+/// Dials until the deadline. The error is the dial to go on with.
+async fn dial(pool: &Pool, target: &Target, deadline: &mut Deadline) -> Result<Lease<'static>, BegunConnection> {
+    let (pool, target) = (pool.clone(), target.clone());
     let dial: BegunConnection = Box::pin(async move { pool.fresh(&target).await });
     match select(dial, deadline).await {
         Either::Left((Ok(lease), _)) => Ok(lease),
@@ -137,12 +134,15 @@ async fn connect(pool: &Pool, target: Target, deadline: &mut Deadline) -> Result
 /// Sends the request to a pod and reads the response. The error is the connection to go on with.
 async fn exchange_directly(
     pool: &Pool,
-    target: Target,
+    target: &Target,
     request: &EncodedRequest<'_>,
     deadline: &mut Deadline,
     is_final: impl FnOnce(StatusCode) -> bool,
 ) -> Result<EncodedResponse, BegunConnection> {
-    let lease = connect(pool, target, deadline).await?;
+    let lease = match pool.idle(target) {
+        Some(lease) => lease,
+        None => Box::pin(dial(pool, target, deadline)).await?,
+    };
     let exchanged = lease.exchange_encoded(request, deadline, is_final).await;
     exchanged.map_err(|lease| Box::pin(ready(Ok(*lease))) as BegunConnection)
 }

@@ -89,7 +89,7 @@ impl H1Body {
     /// Returns the connection to the pool if it can be reused.
     fn release(&mut self) {
         if let Some(http) = self.incoming.into_idle() {
-            self.pool.checkin(self.key, H1 { http, departure: self.departure.take() });
+            self.pool.checkin(self.key, Box::new(H1 { http, departure: self.departure.take() }));
         }
     }
 

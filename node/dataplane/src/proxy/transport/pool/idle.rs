@@ -16,7 +16,7 @@ const MAX_PRIVATE: usize = 8;
 
 /// An idle HTTP/1 connection.
 pub(super) struct IdleConnection {
-    pub connection: H1,
+    pub connection: Box<H1>,
     pub expires: Instant,
     /// The pod may close it soon after it expires, so that cannot wait for a sweep.
     pub punctual: bool,
@@ -41,7 +41,7 @@ impl IdleConnections {
     }
 
     /// Takes the most recently used connection that is still usable.
-    pub(super) fn take(&mut self, key: PoolKey) -> Option<H1> {
+    pub(super) fn take(&mut self, key: PoolKey) -> Option<Box<H1>> {
         loop {
             let mut last = self.pop(key)?;
             if !(last.punctual && last.expires <= Instant::now()) && last.connection.is_usable() {
@@ -130,7 +130,7 @@ mod tests {
         let (mut idle, later) = (IdleConnections::default(), Instant::now() + Duration::from_secs(600));
         for owner in [0, 0, 0, 0, 0, 1, 2, 3] {
             let stream = PodStream::Plain(tokio::net::TcpStream::connect(address).await.unwrap());
-            let connection = H1 { http: meshgate_http::h1::Connection::new(stream), departure: None };
+            let connection = Box::new(H1 { http: meshgate_http::h1::Connection::new(stream), departure: None });
             let expires = later + Duration::from_secs(owner);
             idle.put(key(owner), IdleConnection { connection, expires, punctual: true }, 4);
         }

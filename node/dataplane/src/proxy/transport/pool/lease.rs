@@ -24,7 +24,7 @@ pub struct Lease<'a> {
 }
 
 enum LeasedConnection {
-    H1(Pool, Keys, H1),
+    H1(Pool, Keys, Box<H1>),
     H2 { pool: Pool, target: Box<Target>, stream: Stream, private: bool },
 }
 
@@ -59,7 +59,7 @@ impl fmt::Display for SendError {
 }
 
 impl<'a> Lease<'a> {
-    pub(super) fn h1(pool: Pool, keys: Keys, connection: H1, reused: bool) -> Self {
+    pub(super) fn h1(pool: Pool, keys: Keys, connection: Box<H1>, reused: bool) -> Self {
         Lease { connection: LeasedConnection::H1(pool, keys, connection), reused, interim: None }
     }
 
@@ -93,7 +93,8 @@ impl<'a> Lease<'a> {
     pub async fn send(self, head: &request::Parts, body: RequestBody) -> Result<Response<PooledBody>, SendError> {
         let reused = self.reused;
         match self.connection {
-            LeasedConnection::H1(pool, keys, H1 { http, mut departure }) => {
+            LeasedConnection::H1(pool, keys, connection) => {
+                let H1 { http, mut departure } = *connection;
                 match http.send_until(head, body, self.interim, |cx| poll_lost(&mut departure, cx)).await {
                     Ok(response) => {
                         let key = keys.after(head, &response);
@@ -136,9 +137,10 @@ impl Lease<'_> {
         deadline: &mut Deadline,
         is_wanted: impl FnOnce(StatusCode) -> bool,
     ) -> Result<EncodedResponse, Box<Self>> {
-        let LeasedConnection::H1(_, keys, H1 { http, departure }) = &mut self.connection else {
+        let LeasedConnection::H1(_, keys, connection) = &mut self.connection else {
             return Err(Box::new(self));
         };
+        let H1 { http, departure } = &mut **connection;
         let mut progress = Progress::default();
         poll_fn(|cx| {
             let has_happened =

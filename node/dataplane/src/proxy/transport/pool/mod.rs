@@ -170,7 +170,7 @@ struct State {
     swept: Option<Instant>,
 }
 
-/// An HTTP/1 connection.
+/// An HTTP/1 connection. It is kept in a box, because each request moves it several times.
 struct H1 {
     http: Connection<PodStream>,
     departure: Option<Box<Departure>>,
@@ -225,7 +225,7 @@ impl Pool {
                 let opened = self.open_stream(target).await?;
                 let mut keys = target.keys();
                 keys.is_shareable &= !target.hides_client(&opened);
-                Ok(Lease::h1(self.clone(), keys, connect::http1(target, opened), false))
+                Ok(Lease::h1(self.clone(), keys, Box::new(connect::http1(target, opened)), false))
             }
             AppProtocol::H2c => {
                 let stream = self.fresh_h2(target, target.keys().shared()).await?;
@@ -340,7 +340,7 @@ impl Pool {
     }
 
     /// Returns an HTTP/1 connection to the pool, or closes it if it must not be reused or the pool is full.
-    fn checkin(&self, key: Option<PoolKey>, connection: H1) {
+    fn checkin(&self, key: Option<PoolKey>, connection: Box<H1>) {
         let Some(key) = key else { return };
         let (timeout, hint) = (self.idle_timeout(&key), connection.http.reusable_until());
         if timeout.is_zero() {
