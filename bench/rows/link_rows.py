@@ -29,13 +29,21 @@ def latency(lab: Lab, contender: Contender) -> tuple[float, int]:
     return turn.latencies[0] / 1000, turn.requests
 
 
-def latency_beside_downloads(lab: Lab, contender: Contender) -> tuple[float, int]:
+def latency_beside_downloads(lab: Lab, contender: Contender, bystander: Contender | None = None) -> tuple[float, int]:
+    """The contender serves the downloads, and the small requests unless a bystander does."""
     with ThreadPoolExecutor() as pool:
         downloads = pool.submit(load.wrk, contender.address, DOWNLOADS, 2 * lab.options.seconds + 1, lab.new_folder("downloads"))
         time.sleep(0.5)
-        measured = latency(lab, contender)
-        downloads.result()
-    return measured
+        median, requests = latency(lab, bystander or contender)
+        return median, downloads.result().requests + (0 if bystander else requests)
+
+
+def latency_of_bystander(lab: Lab, contender: Contender) -> tuple[float, int]:
+    """The latency through a second pair of the same proxies, which shares only the core and the link with the downloads."""
+    with lab.running([Entry("bystander", contender.name, contender.workload)]) as (bystander,):
+        time.sleep(SETTLE_SECONDS)
+        load.warm_up(bystander.address, bystander.workload)
+        return latency_beside_downloads(lab, contender, bystander)
 
 
 def share_of_bottleneck(lab: Lab, contender: Contender) -> tuple[float, int]:

@@ -5,7 +5,7 @@ from dataclasses import dataclass, field
 
 from rows import inspection, memory, policies, stalled, traffic
 from rows.link import LINKS, Link
-from rows.link_rows import OverLink, latency_beside_downloads, share_of_bottleneck
+from rows.link_rows import OverLink, latency_beside_downloads, latency_of_bystander, share_of_bottleneck
 from rows.memory import AtRest
 from rows.profile import Profile
 from rows.proxies import Lab
@@ -104,6 +104,8 @@ ROWS = {
     "link-loss-far": Row("link-loss at a round trip of 20 ms", P50, OverLink(Link(round_trip_ms=20, loss=0.005)), IMAGES, "nginx", 1.0),
     "link-mixed": Row("128 B beside 8 downloads, 0.1 % loss", P50, OverLink(Link(loss=0.001), latency_beside_downloads),
                       BESIDE_DOWNLOADS, "nginx", 1.0),
+    "link-mixed-apart": Row("link-mixed with a second pair of proxies for the small requests", P50,
+                            OverLink(Link(loss=0.001), latency_of_bystander), BESIDE_DOWNLOADS, "nginx"),
     "link-mixed-full": Row("128 B beside 8 downloads that fill a bottleneck", P50, OverLink(LINKS["bottleneck"], latency_beside_downloads),
                            BESIDE_DOWNLOADS, "nginx", 1.0),
     "link-shared": Row("8 downloads at a bottleneck", SHARE, BOTTLENECK, Workload(cross=True, body=LARGE, connections=8), band=(0.5, 1.5)),
