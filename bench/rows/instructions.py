@@ -20,8 +20,8 @@ from testkit.process import Process, output
 ROWS = ("local-128", "local-web", "local-ingress", "local-ingress-h2", "local-filters", "local-h2", "cross-128", "cross-web", "cross-latency",
         "local-policies", "cross-policies", "h1-128", "h1-10k", "tls", "h2")
 # meshgate's instructions for a request, with the default number of requests.
-BUDGETS = {"local-128": 16_400, "local-web": 23_600, "local-ingress": 32_100, "local-ingress-h2": 99_600, "local-filters": 28_200,
-           "local-h2": 43_500, "cross-128": 55_200, "cross-web": 150_100}
+BUDGETS = {"local-128": 16_000, "local-web": 22_900, "local-ingress": 31_600, "local-ingress-h2": 99_000, "local-filters": 27_800,
+           "local-h2": 43_000, "cross-128": 54_400, "cross-web": 149_000}
 BUDGET_REQUESTS = 3200
 BUDGET_TOLERANCE = 1.03
 UNIT = "instructions per request"
