@@ -22,6 +22,7 @@ mod health_checks;
 mod inspect;
 mod inspected_mesh;
 mod key_sets;
+mod known_tokens;
 mod memory;
 mod message_changes;
 mod moved_hosts;

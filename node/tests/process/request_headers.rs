@@ -22,7 +22,7 @@ const AUTH: &str = "{type: ExternalAuth, externalAuth: {protocol: HTTP, backendR
                     http: {path: /check, allowedHeaders: [x-tenant], allowedResponseHeaders: [x-user]}}}";
 
 /// Starts a pod that reports each request's head, and responds to `/failing` with 500.
-fn pod(heads: Sender<String>) -> SocketAddr {
+pub fn pod(heads: Sender<String>) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = listener.local_addr().unwrap();
     std::thread::spawn(move || {
