@@ -8,7 +8,7 @@ use http::header::AUTHORIZATION;
 
 use super::plan::{Check, Plan};
 use crate::sanitize::normal_form::{Treatment, is_lowered, is_set_for_ingress, request_field, response_field};
-use crate::snapshot::{Balancing, CredentialSource, Filter, Jwt};
+use crate::snapshot::{AccessRules, Balancing, ClaimRules, CredentialSource, Filter, Jwt};
 use crate::template::Template;
 
 /// Whether all steps of a plan are plain, provided that its filters are plain and its match reads no header.
@@ -48,9 +48,28 @@ pub(crate) fn is_plain_filter(filter: &Filter) -> bool {
 
 /// Whether the token is always in `Authorization`, and no claim goes to a header that another step sets.
 fn is_plain_jwt(jwt: &Jwt) -> bool {
+    // Without `..`, so that a new setting must be judged here.
+    let Jwt { from, claims: ClaimRules { to_headers, require: _ }, providers: _, optional: _, forward_token: _ } = jwt;
     let is_free = |name: &HeaderName| name != "x-request-id" && !is_set_for_ingress(name.as_ref());
-    matches!(&jwt.from[..], [CredentialSource::Header { name, .. }] if name == AUTHORIZATION)
-        && jwt.claims.to_headers.iter().all(|(_, name)| is_ordinary(name.as_str()) && is_free(name))
+    matches!(&from[..], [CredentialSource::Header { name, .. }] if name == AUTHORIZATION)
+        && to_headers.iter().all(|(_, name)| is_ordinary(name.as_str()) && is_free(name))
+}
+
+/// Whether a policy's rules of access are plain, provided that its filters are.
+pub(crate) fn is_plain_access(access: &AccessRules) -> bool {
+    // Without `..`, so that a new setting must be judged here.
+    let AccessRules {
+        any_of,
+        exemptions: _,
+        claims: _,
+        token_claims: _,
+        plain_providers: _,
+        // These complete filters that are not plain.
+        user_header: _,
+        login: _,
+        has_nginx_auth: _,
+    } = access;
+    any_of.is_empty()
 }
 
 /// Whether the proxy reads no header of this name after the filters, and a head in normal form spells it in one way only.

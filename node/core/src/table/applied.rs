@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::policy_filters::{self, PolicyFilters};
 use super::settings::{MergedSettings, SettingsLayer};
-use crate::admission::plain::is_plain_filter;
+use crate::admission::plain::{is_plain_access, is_plain_filter};
 use crate::resource::{PolicySettings, RoutePolicy};
 use crate::snapshot::{
     self, AccessRules, BackendSettings, Coding, CodingSettings, Compression, ErrorPage, Filter, Key, PolicyScope,
@@ -18,6 +18,17 @@ const DEFAULT_CODINGS: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip
 
 /// The default of `compression.minSize`.
 const DEFAULT_MIN_SIZE: u64 = 1024;
+
+/// The settings that work without a map of the headers, besides `requestHeaders`.
+const PLAIN_SETTINGS: [&str; 7] = [
+    "timeouts.request",
+    "timeouts.backendRequest",
+    "timeouts.idle",
+    "timeouts.send",
+    "retry.attempts",
+    "retry.codes",
+    "retry.backoff",
+];
 
 /// The default of `compression.types`.
 const DEFAULT_TYPES: &str = "text/html text/plain text/css text/csv text/javascript text/markdown text/xml \
@@ -182,7 +193,7 @@ impl AppliedPolicies {
     }
 
     /// Whether all their filters and settings work without a map of the headers.
-    pub(super) fn need_no_map(&self) -> bool {
+    pub(super) fn are_plain(&self) -> bool {
         // Without `..`, so that a new feature must be judged here. `backend` and `added` follow from `merged`.
         let AppliedPolicies {
             settings,
@@ -193,11 +204,12 @@ impl AppliedPolicies {
             backend: _,
             broken: _,
             added: _,
-            details: _,
+            details,
         } = self;
         error_pages.is_empty()
             && sources.policies.iter().all(|source| source.runs)
-            && merged.has_only(&["timeouts.", "retry.", "requestHeaders["])
+            && merged.names().all(|name| PLAIN_SETTINGS.contains(&name) || name.starts_with("requestHeaders["))
+            && details.iter().all(|policy| is_plain_access(&policy.access))
             && self.filters().chain(settings).all(is_plain_filter)
     }
 }

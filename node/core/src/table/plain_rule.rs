@@ -74,7 +74,7 @@ impl Action {
             ingress: _,
         } = self;
         matches!(route, Kind::HttpRoute | Kind::Ingress | Kind::IMPLICIT_ROUTE)
-            && policies.as_deref().is_none_or(AppliedPolicies::need_no_map)
+            && policies.as_deref().is_none_or(AppliedPolicies::are_plain)
             && session.is_none()
             && !broken
             && plan.as_deref().is_none_or(plain::is_plain_plan)

@@ -160,9 +160,9 @@ impl MergedSettings {
         self.origins.push(origin);
     }
 
-    /// Whether the name of every setting that has a value begins with one of these prefixes.
-    pub(super) fn has_only(&self, prefixes: &[&str]) -> bool {
-        self.origins.iter().all(|(name, _)| prefixes.iter().any(|prefix| name.starts_with(prefix)))
+    /// The name of each setting, once for each policy that sets it.
+    pub(super) fn names(&self) -> impl Iterator<Item = &str> {
+        self.origins.iter().map(|(name, _)| &**name)
     }
 
     /// The settings that have a value, sorted by name, for a rule of `route`.

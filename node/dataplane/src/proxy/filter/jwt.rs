@@ -48,6 +48,7 @@ pub(super) async fn authenticate(
         return Err(refusal(TokenError::TooLarge));
     }
     let routed = request.routed;
+    // The short path accepts only one token, and a hand-over runs its steps again, so this is that token's filter.
     let verified = match request.verified_token.take().or_else(|| cached(jwt, token, routed.local, routed.view)) {
         Some(cached) => cached,
         // Boxed, to keep the future of every other request small.

@@ -120,7 +120,7 @@ impl<'a> PlainSteps<'a> {
                 Need::Authorization | Need::Reauthorization(_) => {}
                 Need::Reserve(reserved) => self.reserve(reserved)?,
                 Need::Token(jwt, token, rules) => self.authenticate(jwt, token.as_bytes(), rules)?,
-                Need::Claims(rules) if self.token.as_ref()?.claims.follow(rules) => {}
+                Need::Claims(rules) if self.token.as_ref().is_some_and(|token| token.claims.follow(rules)) => {}
                 // The credential is removed with the other changes to the request.
                 Need::RemoveCredentials => {}
                 Need::RequestId if self.request.request_id().is_some() => {}

@@ -11,8 +11,8 @@ use crate::proxy::transport::fault::Fault;
 const POLICY_CHANGED: LocalReply = LocalReply::error(
     StatusCode::FORBIDDEN,
     REVOKED,
-    "a restriction was added while this request was running; the backend may have received it. If a new request is \
-     refused too, its reply names the kind of restriction",
+    "a policy or credential changed while this request was running; the backend may have received it. If a new \
+     request is refused too, its reply says why",
 );
 
 /// GEP-3388 requires the status.

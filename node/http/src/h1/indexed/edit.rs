@@ -96,7 +96,7 @@ impl<'a> EncodedRequest<'a> {
         EncodedRequest { bytes: buffer, ..self.clone() }
     }
 
-    /// Begins to change the fields for whose lower-case names `is_named` holds. [`Self::authorization`] keeps its value.
+    /// Begins to change the fields for whose lower-case names `is_named` holds.
     pub fn edit(&self, is_named: impl Fn(&[u8]) -> bool) -> EditedHead<'a> {
         EditedHead::new(self.bytes, self.head_end(), is_named)
     }

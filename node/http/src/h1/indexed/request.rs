@@ -45,7 +45,7 @@ pub struct EncodedRequest<'a> {
     pub path: &'a str,
     /// The query without its `?`.
     pub query: Option<&'a str>,
-    /// The value of the only `Authorization` header.
+    /// The value of the only `Authorization` header, before any [edit](Self::edit).
     pub authorization: Option<&'a [u8]>,
     /// The head and the body.
     pub bytes: &'a [u8],

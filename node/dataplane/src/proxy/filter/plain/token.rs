@@ -9,10 +9,10 @@ use super::PlainSteps;
 use crate::proxy::filter::jwt;
 
 impl PlainSteps<'_> {
-    /// Records whether the pod gets the token. The long path removes and counts a forged identity header.
+    /// Records whether the pod gets the token. Returns `None` if the client has sent an identity header, which the long
+    /// path removes and counts, or if an earlier filter has accepted a token.
     pub(super) fn reserve(&mut self, reserved: Reserved<'_>) -> Option<()> {
         let is_forged = |name| self.request.encoded().has_field(name);
-        // A second filter might replace or remove the identity headers of the first.
         if self.token.is_some() || reserved.identity_headers().any(is_forged) {
             return None;
         }
@@ -22,8 +22,10 @@ impl PlainSteps<'_> {
         Some(())
     }
 
+    /// Returns `None` unless the token is known and has the required claims. It follows the filter's [`Self::reserve`].
     pub(super) fn authenticate(&mut self, filter: &Arc<Jwt>, token: &[u8], rules: &[ClaimRule]) -> Option<()> {
         let verified = jwt::cached(filter, token, self.local, self.view).filter(|token| token.satisfies(rules))?;
-        self.token.replace(verified).is_none().then_some(())
+        self.token = Some(verified);
+        Some(())
     }
 }
