@@ -126,6 +126,9 @@ BENCHMARKS = [
     Suite("bench-peers", "Meshes of 10 to 60 peers", 10, ["bench/peers --bin {bin} --peers 10,30,60"], ("root", "ip")),
     Suite("bench-gossip", "Simulated gossip among 400 members", 3, ["cargo run --release --locked -p meshgate-replica --example gossip -- 400"], ("cargo",)),
     Suite("bench-kubernetes", "Propagation, failover and memory with 6,000 routes", 15, ["bench/kubernetes --slack {slack}"], cluster=GATEWAYS),
+    Suite("bench-large-cluster", "The leader with 1,000 nodes and 30,000 pods", 8,
+          ["conformance/cluster build", "cargo build --release --locked -p meshgate-bench --bin followers",
+           "bench/large-cluster --bin {bin} --followers {target}/release/followers"], (*API_SERVER, "nft", "helm", "cargo")),
     Suite("pgo", "The two builds of profile-guided optimization; needs rustup's llvm-tools", 60, ["bench/pgo --capture-training {out}/programs"],
           (*NAMESPACES, "cargo", "nginx", "h2load", "wrk", "openssl")),
 ]

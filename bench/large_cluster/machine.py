@@ -1,0 +1,56 @@
+"""The benchmark's share of the machine: its cores, and the network of its own namespace."""
+
+import contextlib
+import json
+import os
+from collections.abc import Iterable
+from pathlib import Path
+
+from large_cluster import shapes
+from large_cluster.peers import SYNC_PORT
+from testkit.process import output
+
+CORES = sorted(os.sched_getaffinity(0))
+LEADER_CORE, OTHER_CORES = CORES[-1], CORES[:-1]
+RULES = f"""
+table ip bench {{
+  counter replication {{}}
+  set vanished {{ type ipv4_addr; }}
+  chain input {{
+    type filter hook input priority 0
+    ip saddr @vanished drop
+    ip daddr @vanished drop
+    tcp sport {SYNC_PORT} counter name replication
+  }}
+}}
+"""
+
+
+def prepare_network() -> None:
+    """Gives the loopback interface the addresses of all nodes. Sockets that bind no address get the last one, which is no node's."""
+    output(["ip", "address", "add", f"{shapes.NODE_RANGE[-2]}/{shapes.NODE_RANGE.prefixlen}", "dev", "lo"])
+    output(["nft", RULES])
+
+
+def cut_off(nodes: Iterable[int]) -> None:
+    """Drops the nodes' packets, so that the leader sees no end of their connections."""
+    output(["nft", "add", "element", "ip", "bench", "vanished", "{" + ",".join(map(shapes.node_address, nodes)) + "}"])
+
+
+def replication_bytes() -> int:
+    """The bytes that all replication servers have sent, with their headers."""
+    return json.loads(output(["nft", "--json", "list", "counter", "ip", "bench", "replication"]))["nftables"][1]["counter"]["bytes"]
+
+
+def isolate(leader: int) -> None:
+    """Gives the leader a core of its own. Every other process of the PID namespace shares the remaining cores."""
+    for task in Path("/proc").glob("[0-9]*/task/*"):
+        with contextlib.suppress(ProcessLookupError):
+            os.sched_setaffinity(int(task.name), [LEADER_CORE] if task.parts[2] == str(leader) else OTHER_CORES)
+
+
+def idle_seconds() -> float:
+    """The time so far in which the remaining cores had no work, on average."""
+    lines = (line.split() for line in Path("/proc/stat").read_text().splitlines())
+    ticks = sum(int(fields[4]) for fields in lines if fields[0] in {f"cpu{core}" for core in OTHER_CORES})
+    return ticks / os.sysconf("SC_CLK_TCK") / len(OTHER_CORES)

@@ -1,0 +1,56 @@
+"""Writes objects straight into the API server's etcd, which costs a tenth of a write through the API server.
+
+The API server reads JSON from etcd as well as protobuf, and serves the objects to its watchers as usual.
+"""
+
+import base64
+import http.client
+import itertools
+import json
+from collections.abc import Iterable
+
+from testkit import Failure
+from testkit.objects import Object
+
+FOLDERS = {"Pod": "pods", "Node": "minions", "EndpointSlice": "endpointslices"}
+# etcd accepts 128 operations and 1.5 MiB in one request.
+BATCH = 100
+
+
+def encoded(text: str) -> str:
+    return base64.b64encode(text.encode()).decode()
+
+
+def key(item: Object) -> Object:
+    metadata = item["metadata"]
+    parts = ("/registry", FOLDERS[item["kind"]], metadata.get("namespace"), metadata["name"])
+    return {"key": encoded("/".join(filter(None, parts)))}
+
+
+def entry(item: Object) -> Object:
+    return key(item) | {"value": encoded(json.dumps(item, separators=(",", ":")))}
+
+
+class Store:
+    """One connection to etcd, for one thread at a time."""
+
+    def __init__(self) -> None:
+        self.connection = http.client.HTTPConnection("127.0.0.1", 2379, timeout=60)
+
+    def call(self, method: str, body: Object) -> None:
+        self.connection.request("POST", f"/v3/kv/{method}", json.dumps(body).encode())
+        response = self.connection.getresponse()
+        text = response.read()
+        if response.status != 200:
+            raise Failure(f"etcd refused a {method} with status {response.status}: {text[:300]!r}")
+
+    def put(self, item: Object) -> None:
+        self.call("put", entry(item))
+
+    def delete(self, item: Object) -> None:
+        self.call("deleterange", key(item))
+
+    def put_all(self, items: Iterable[Object]) -> None:
+        puts = ({"requestPut": entry(item)} for item in items)
+        while batch := list(itertools.islice(puts, BATCH)):
+            self.call("txn", {"success": batch})
