@@ -41,6 +41,7 @@ class Cluster:
         for node, service in zip(placement, itertools.cycle(self.services)):
             service.pods.append(self.new_pod(service, node))
         self.replaced = 0
+        self.last_changed = collections.deque[Service](maxlen=3)
         self.lock = threading.Lock()
         # The running changes, each with the time of its next write and a number that breaks ties.
         self.schedule: list[tuple[float, int, Change]] = []
@@ -138,6 +139,7 @@ class Cluster:
         self.store.put(pod.object())
         yield 0.02
         service.pods.remove(pod)
+        self.last_changed.append(service)
         self.store.put(service.endpoint_slice())
         yield 0.1
         self.store.delete(pod.object())

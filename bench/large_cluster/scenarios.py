@@ -50,9 +50,10 @@ def failover(site: Site, seconds: float) -> None:
     site.leader, site.standby = site.standby, None
     machine.isolate(site.leader.pid)
     wait_until("become the leader", site.leader.is_leader, [site.leader], EDIT_SECONDS, 0.2)
+    site.epoch += 1
     site.followers.follow(site.leader)
     time.sleep(seconds)
 
 
 # In the order in which they run. Pods are replaced during all but the first.
-SCENARIOS: dict[str, Callable[[Site, float], None]] = {"quiet": wait, "churn": wait, "rollout": rollout, "loss": loss, "failover": failover}
+SCENARIOS: dict[str, Callable[[Site, float], None]] = {"quiet": wait, "churn": wait, "rollout": rollout, "failover": failover, "loss": loss}

@@ -12,6 +12,7 @@ from api_server import CHART, ApiServer, checked
 from large_cluster import machine, peers
 from large_cluster.cluster import Cluster
 from large_cluster.peers import Followers, Head, Peer
+from large_cluster.shapes import PORT
 from testkit import Failure, objects
 from testkit.objects import GATEWAY_API
 from testkit.polling import poll, remaining, wait_until
@@ -33,6 +34,8 @@ class Site:
     # The port on which the gateways serve the route that is edited.
     port: int
     edits: int = 0
+    # The number of elections that the scenarios have caused, including the first.
+    epoch: int = 1
 
     def peers(self) -> list[Peer]:
         """The leader, and then the real replicas. Fails if one has exited."""
@@ -53,7 +56,7 @@ class Site:
         self.edits += 1
         begun = time.monotonic()
         self.server.request("PATCH", ROUTE, {"spec": {"rules": [objects.redirect(f"/{self.edits}")]}})
-        # The first gateway's head contains the edit. A later head could make the result too high, but never too low.
+        # The first gateway's head, read after it has served the edit. A later commit can make the result slightly too high.
         head = None
         for gateway in self.gateways:
             if not poll(functools.partial(self.serves_edit, gateway), EDIT_SECONDS, 0.005):
@@ -69,7 +72,7 @@ class Site:
             raise self.leader.failure(f"did not bring all light followers up to date within {EDIT_SECONDS} s. It has {count:,.0f} followers")
 
     def differences(self) -> list[str]:
-        """Where a real replica's digest differs from the leader's, or a sample of its pods from the cluster's."""
+        """Where a real replica's digest differs from the leader's, or a sample of a gateway's pods and endpoints from the cluster's."""
         digest = self.leader.meshctl("status").get("root")
         replicas = self.peers()[1:]
         found = [f"{peer.log.stem} does not have the leader's digest" for peer in replicas if not digest or peer.meshctl("status").get("root") != digest]
@@ -78,13 +81,21 @@ class Site:
             listed = {pod["name"] for pod in self.gateways[0].meshctl("mesh", f"--namespace={namespace}").get("pods", [])}
             if differing := listed ^ {pod.name for pod in self.cluster.pods() if pod.namespace == namespace}:
                 found.append(f"a gateway and the cluster disagree about {len(differing)} pods of the namespace {namespace}")
+        for service in self.cluster.last_changed:
+            key = f"{service.namespace}/{service.name}"
+            listed = {it["address"] for it in self.gateways[0].meshctl("endpoints", f"service/{key}").get("endpoints", [])}
+            if listed != {f"{pod.address}:{PORT}" for pod in service.pods}:
+                found.append(f"a gateway and the cluster disagree about the endpoints of the Service {key}")
         return found
 
     def converge(self) -> None:
         """Call it while the cluster does not change."""
         if differences := remaining(self.differences, EDIT_SECONDS, 1):
             raise Failure("the mesh did not converge:\n  " + "\n  ".join(differences))
-        self.wait_for_followers(self.leader.head())
+        head = self.leader.head()
+        if not self.leader.is_leader() or head[0] != self.epoch:
+            raise self.leader.failure("has lost its Lease, so the figures are not those of one leader")
+        self.wait_for_followers(head)
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""Writes objects straight into the API server's etcd, which costs a tenth of a write through the API server.
+"""Writes objects straight into the API server's etcd, which saves the CPU time of the API server's admission and validation.
 
 The API server reads JSON from etcd as well as protobuf, and serves the objects to its watchers as usual.
 """

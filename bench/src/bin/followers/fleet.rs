@@ -44,7 +44,7 @@ pub enum Command {
 /// One follower for each node.
 pub struct Fleet {
     followers: Vec<Arc<Follower>>,
-    running: Mutex<BTreeMap<u32, (Arc<Follower>, JoinHandle<()>)>>,
+    running: Mutex<BTreeMap<u32, JoinHandle<()>>>,
     leader: watch::Sender<Option<SocketAddr>>,
     counts: Arc<Counts>,
 }
@@ -85,18 +85,19 @@ impl Fleet {
         let follower = self.followers.get(node as usize).with_context(|| format!("there is no node-{node}"))?;
         self.stop(node);
         let task = tokio::spawn(Arc::clone(follower).run(self.leader.subscribe()));
-        self.running.lock().insert(node, (Arc::clone(follower), task));
+        self.running.lock().insert(node, task);
         Ok(())
     }
 
     fn stop(&self, node: u32) {
-        if let Some((_, task)) = self.running.lock().remove(&node) {
+        let running = self.running.lock().remove(&node);
+        if let Some(task) = running {
             task.abort();
         }
     }
 
     async fn reach(&self, head: SnapshotId) {
-        while self.running.lock().values().any(|(follower, _)| follower.held() < head) {
+        while self.running.lock().keys().any(|node| self.followers[*node as usize].held() < head) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
