@@ -108,13 +108,11 @@ impl PooledBody {
         pool: Pool,
         key: Option<PoolKey>,
     ) -> Self {
-        let mut body = H1Body { incoming, departure, pool, key };
-        let whole = body.incoming.whole();
-        if body.incoming.is_end_stream() {
-            body.release();
-            return PooledBody(Inner::Whole(whole));
-        }
-        PooledBody(Inner::H1(Box::new(body)))
+        PooledBody(Inner::H1(Box::new(H1Body { incoming, departure, pool, key })))
+    }
+
+    pub(super) fn whole(bytes: Bytes) -> Self {
+        PooledBody(Inner::Whole(bytes))
     }
 
     pub(super) fn h2(incoming: ReceivedBody, stream: Stream) -> Self {
@@ -127,7 +125,7 @@ impl PooledBody {
 
     /// An empty body without a connection.
     pub(crate) fn none() -> Self {
-        PooledBody(Inner::Whole(Bytes::new()))
+        PooledBody::whole(Bytes::new())
     }
 
     fn release(&mut self) {

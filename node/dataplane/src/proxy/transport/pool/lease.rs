@@ -7,6 +7,7 @@ use std::task::Poll;
 
 use http::uri::{Authority, Parts as UriParts, PathAndQuery, Scheme};
 use http::{Request, Response, StatusCode, Uri, Version, header, request};
+use http_body::Body as _;
 use meshgate_http::h1::{EncodedRequest, EncodedResponse, Interim, Progress, SendFailure};
 use meshgate_http::http2::{self, Stream};
 use meshgate_http::{BodyError, RawTarget};
@@ -93,12 +94,23 @@ impl<'a> Lease<'a> {
     pub async fn send(self, head: &request::Parts, body: RequestBody) -> Result<Response<PooledBody>, SendError> {
         let reused = self.reused;
         match self.connection {
-            LeasedConnection::H1(pool, keys, connection) => {
-                let H1 { http, mut departure } = *connection;
-                match http.send_until(head, body, self.interim, |cx| poll_lost(&mut departure, cx)).await {
+            LeasedConnection::H1(pool, keys, mut connection) => {
+                let (http, departure) = (connection.http, &mut connection.departure);
+                match http.send_until(head, body, self.interim, |cx| poll_lost(departure, cx)).await {
                     Ok(response) => {
                         let key = keys.after(head, &response);
-                        Ok(response.map(|incoming| PooledBody::h1(incoming, departure, pool, key)))
+                        let (parts, mut incoming) = response.into_parts();
+                        let whole = incoming.whole();
+                        if !incoming.is_end_stream() {
+                            let body = PooledBody::h1(incoming, connection.departure, pool, key);
+                            return Ok(Response::from_parts(parts, body));
+                        }
+                        if let Some(http) = incoming.into_idle() {
+                            // Back into its box, which saves an allocation.
+                            connection.http = http;
+                            pool.checkin(key, connection);
+                        }
+                        Ok(Response::from_parts(parts, PooledBody::whole(whole)))
                     }
                     Err(SendFailure { written, heard, error }) => {
                         Err(SendError { unsent: !written, silent: !heard, reused, error })
