@@ -5,6 +5,10 @@
 
 #[path = "prop/authorization.rs"]
 mod authorization;
+#[path = "prop/cluster.rs"]
+mod cluster;
+#[path = "prop/cost.rs"]
+mod cost;
 #[path = "prop/generate.rs"]
 mod generate;
 #[path = "prop/mesh.rs"]

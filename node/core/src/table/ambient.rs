@@ -37,7 +37,7 @@ pub(super) const DNS_SERVICES: [(&str, &str); 4] = [
 ];
 
 /// The range to capture for an address of a pod or Service.
-fn range_of(address: IpAddr) -> (IpAddr, u8) {
+pub(super) fn range_of(address: IpAddr) -> (IpAddr, u8) {
     let holds = |(block, length): &(IpAddr, u8)| network(address, *length) == *block;
     let length = if address.is_ipv4() { 16 } else { 48 };
     PRIVATE_BLOCKS.into_iter().find(holds).unwrap_or_else(|| (network(address, length), length))
@@ -57,9 +57,9 @@ impl Table {
         self.workload(address).map_or(MeshMode::Off, |(_, pod)| pod.mesh.mode)
     }
 
-    /// The destinations to capture in enrolled pods. This visits every pod and Service.
+    /// The destinations to capture in enrolled pods.
     pub fn capture_scope(&self) -> CaptureScope {
-        let ranges: BTreeSet<(IpAddr, u8)> = self.mesh.addresses().map(range_of).collect();
+        let ranges: BTreeSet<(IpAddr, u8)> = self.mesh.ranges.iter().map(|(range, _)| *range).collect();
         let is_enrolled = |address: &IpAddr| self.mesh_mode(*address).is_enrolled();
         let api_server = Key::new(Kind::Service, "default", "kubernetes");
         let addresses = self.services.cluster_ips(&api_server).iter().copied();
@@ -85,6 +85,11 @@ impl Table {
         let mut all: Vec<_> = all.collect();
         all.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
         all
+    }
+
+    /// Whether [`Table::namespace_meshes`] has not changed between two tables of which one was derived from the other.
+    pub fn has_namespace_meshes_of(&self, other: &Table) -> bool {
+        self.mesh.namespaces.same(&other.mesh.namespaces)
     }
 
     /// The mode of a pod whose address is not published yet.

@@ -39,27 +39,40 @@ struct Listeners<'t> {
     has_node: bool,
 }
 
+/// The part of a [`CapturePlan`] that follows from all nodes and all exposed Services.
+#[derive(Debug)]
+pub(super) struct ExposedPlan {
+    ranges: Vec<IpNet>,
+    /// The ports in those ranges on which nothing is exposed.
+    other_ports: Vec<OutboundExclusion>,
+}
+
 impl Table {
-    /// What to capture on a node whose resolver has these name servers. This visits every pod and Service.
+    /// What to capture on a node whose resolver has these name servers. Only the first call after a change of Services or
+    /// of the nodes' addresses visits them all.
     pub fn capture_plan(&self, name_servers: &[IpAddr]) -> CapturePlan {
         let mut scope = self.capture_scope();
         let cluster: Vec<IpNet> = scope.ranges.iter().filter_map(|&(ip, length)| IpNet::new(ip, length).ok()).collect();
-        let exposed = self.exposed_ranges(&cluster);
+        let exposed = self.mesh.exposed_plan.get_or_init(|| self.exposed_plan(&cluster));
         let is_captured = |server: &SocketAddr| {
             !scope.bypass.contains(&server.ip())
-                && cluster.iter().chain(exposed.keys()).any(|it| it.contains(&server.ip()))
+                && cluster.iter().chain(&exposed.ranges).any(|it| it.contains(&server.ip()))
         };
         let dns = self.plain_dns_servers(name_servers).filter(is_captured).take(MAX_DNS_SERVERS);
         let mut excluded = Vec::from_iter(dns.map(|it| exclusion(it.ip().into(), it.port()..=it.port())));
+        excluded.extend_from_slice(&exposed.other_ports);
+        scope.ranges.extend(exposed.ranges.iter().map(|range| (range.addr(), range.prefix_len())));
+        scope.ranges.sort_unstable();
+        CapturePlan { scope, excluded }
+    }
 
+    fn exposed_plan(&self, cluster: &[IpNet]) -> ExposedPlan {
+        let exposed = self.exposed_ranges(cluster);
         let without_pods = exposed.iter().filter(|(range, _)| !cluster.iter().any(|inner| range.contains(inner)));
         let other_ports = without_pods.flat_map(|(range, listeners)| {
             gaps(self.exposed_ports(listeners)).into_iter().map(|ports| exclusion(*range, ports))
         });
-        excluded.extend(other_ports.take(MAX_PORT_GAPS));
-        scope.ranges.extend(exposed.keys().map(|range| (range.addr(), range.prefix_len())));
-        scope.ranges.sort_unstable();
-        CapturePlan { scope, excluded }
+        ExposedPlan { other_ports: other_ports.take(MAX_PORT_GAPS).collect(), ranges: exposed.into_keys().collect() }
     }
 
     /// Disjoint ranges that hold all exposed addresses outside the `cluster`.

@@ -49,24 +49,23 @@ impl Exposed {
         self.pods.get(pod).map_or(ForeignPolicy::Absent, |pod| pod.foreign_policy)
     }
 
-    /// Adds, replaces or removes a pod.
-    pub(super) fn put_pod(&mut self, key: &Key, now: Option<&Arc<Pod>>) {
+    /// Adds, replaces or removes a pod. Returns whether the set of the nodes' addresses has changed.
+    pub(super) fn put_pod(&mut self, key: &Key, now: Option<&Arc<Pod>>) -> bool {
         let now = now.filter(|pod| {
             !pod.exclusions.is_empty() || !pod.host_addresses.is_empty() || pod.foreign_policy != ForeignPolicy::Absent
         });
         if self.pods.get(key) == now {
-            return;
+            return false;
         }
         let before = self.pods.set(key.clone(), now.cloned());
-        if before.as_ref().map(|pod| &pod.host_addresses) == now.map(|pod| &pod.host_addresses) {
-            return;
+        let [old, new] = [before.as_ref(), now].map(|pod| pod.map_or(&[][..], |pod| &pod.host_addresses));
+        if old == new {
+            return false;
         }
-        if let Some(before) = before {
-            self.nodes.remove(key, &before.host_addresses);
-        }
-        if let Some(now) = now {
-            self.nodes.add(key, &now.host_addresses);
-        }
+        let has_new_address = new.iter().any(|address| self.nodes.get(*address).is_none());
+        self.nodes.remove(key, old);
+        self.nodes.add(key, new);
+        has_new_address || old.iter().any(|address| self.nodes.get(*address).is_none())
     }
 
     /// Adds, replaces or removes a Service.

@@ -3,10 +3,13 @@
 
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use super::address_claims::AddressClaims;
+use super::ambient::range_of;
+use super::capture_plan::ExposedPlan;
 use super::path::Candidate;
+use super::pod_set::Pods;
 use super::policy_set::Policies;
 use super::route::{CompileContext, CompiledRoute};
 use super::shared::SharedMap;
@@ -25,7 +28,13 @@ pub type CapturedAddresses = Arc<Vec<SocketAddr>>;
 pub(super) struct Mesh {
     services: AddressClaims<Key>,
     pods: AddressClaims<PodKey>,
-    workloads: SharedMap<Key, Arc<Pod>>,
+    /// The ranges to capture, each with the number of pod addresses and cluster IPs in it.
+    pub(super) ranges: SharedMap<(IpAddr, u8), u32>,
+    /// Derived on first use. It is replaced when a range, a Service or the addresses of the nodes change.
+    pub(super) exposed_plan: Arc<OnceLock<ExposedPlan>>,
+    pub(super) workloads: Pods,
+    /// Replaced by every change that can affect other traffic than that of the changed pods and endpoints.
+    pub(super) config_stamp: Arc<()>,
     /// The enrolled pods of each namespace that has any.
     enrolled: SharedMap<Arc<str>, SharedMap<Key, Arc<Pod>>>,
     captured: CapturedAddresses,
@@ -39,61 +48,6 @@ pub(super) struct Mesh {
     pub(super) namespaces: SharedMap<Arc<str>, Arc<Resource>>,
 }
 
-/// All pods that a table knows. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct PodSet(SharedMap<Key, Arc<Pod>>);
-
-impl PodSet {
-    /// Whether both are the same version, that is, no pod changed between the tables that they came from.
-    pub fn same(&self, other: &PodSet) -> bool {
-        self.0.same(&other.0)
-    }
-
-    /// The pods that a later set lacks, or has at other addresses. The cost is proportional to the changes between the two.
-    pub fn missing_from(&self, later: &PodSet) -> Vec<PodRecord> {
-        self.changed_in(later, |one, other| one.addresses == other.addresses)
-    }
-
-    /// The pods that a later set lacks, or has in another mesh mode. The cost is proportional to the changes between the two.
-    pub fn with_other_mode_in(&self, later: &PodSet) -> Vec<PodRecord> {
-        self.changed_in(later, |one, other| one.mesh.mode == other.mesh.mode)
-    }
-
-    fn changed_in(&self, later: &PodSet, is_same: impl Fn(&Workload, &Workload) -> bool) -> Vec<PodRecord> {
-        let changed = self.0.diff(&later.0, |one, other| is_same(&one.workload, &other.workload)).into_iter();
-        changed.map(|(key, resource)| PodRecord { key: key.clone(), resource: Arc::clone(resource) }).collect()
-    }
-
-    /// The pods on a node, with their keys.
-    pub fn on<'p>(&'p self, node: &'p str) -> impl Iterator<Item = (&'p Key, &'p Workload)> {
-        self.iter().filter(move |(_, workload)| workload.node == node)
-    }
-
-    /// All pods, with their keys.
-    pub fn iter(&self) -> impl Iterator<Item = (&Key, &Workload)> {
-        self.0.iter().map(|(key, pod)| (key, &pod.workload))
-    }
-}
-
-/// A pod as a table had it. Cheap to clone.
-#[derive(Clone, Debug)]
-pub struct PodRecord {
-    key: Key,
-    resource: Arc<Pod>,
-}
-
-impl PodRecord {
-    /// The pod's namespace and name.
-    pub fn key(&self) -> &Key {
-        &self.key
-    }
-
-    /// What the leader published about it.
-    pub fn workload(&self) -> Option<&Workload> {
-        Some(&self.resource.workload)
-    }
-}
-
 /// A pod's sort key. If several pods have the same address, the newest comes first.
 type PodKey = (Reverse<Option<i64>>, Key);
 
@@ -102,11 +56,17 @@ impl Mesh {
     pub(super) fn readdress(&mut self, service: &Key, before: &[IpAddr], after: &[IpAddr]) {
         self.services.remove(service, before);
         self.services.add(service, after);
+        self.count_ranges(before, after);
     }
 
-    /// The addresses of all pods, and all cluster IPs.
-    pub(super) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
-        self.services.addresses().chain(self.pods.addresses())
+    /// Counts the ranges of addresses that replace earlier ones.
+    fn count_ranges(&mut self, before: &[IpAddr], after: &[IpAddr]) {
+        let added = after.iter().map(|address| (address, 1));
+        for (address, by) in added.chain(before.iter().map(|address| (address, -1))) {
+            if self.ranges.add_count(range_of(*address), by) {
+                self.exposed_plan = Arc::default();
+            }
+        }
     }
 
     /// The Service with this cluster IP.
@@ -128,8 +88,11 @@ impl Mesh {
     /// Adds, replaces or removes a pod.
     pub(super) fn put(&mut self, key: &Key, pod: Option<&Arc<Pod>>) {
         self.policies.invalidate();
-        if let Some(before) = self.workloads.set(key.clone(), pod.cloned()) {
-            self.pods.remove(&sort_key(key, &before), &before.workload.addresses);
+        let before = self.workloads.put(key, pod);
+        let [old, new] = [before.as_ref(), pod].map(|pod| pod.map_or(&[][..], |pod| &pod.workload.addresses));
+        self.count_ranges(old, new);
+        if let Some(before) = &before {
+            self.pods.remove(&sort_key(key, before), &before.workload.addresses);
         }
         if let Some(pod) = pod {
             self.pods.add(&sort_key(key, pod), &pod.workload.addresses);
@@ -169,16 +132,6 @@ fn sort_key(key: &Key, pod: &Pod) -> PodKey {
 }
 
 impl Table {
-    /// A copy of this table that has a removed pod again, also in place of a successor with its name.
-    /// The addresses that other pods have taken stay theirs.
-    pub fn with_pod(&self, pod: &PodRecord) -> Table {
-        let mut restored = Pod::clone(&pod.resource);
-        restored.workload.addresses.retain(|address| self.workload(*address).is_none());
-        let mut table = self.clone();
-        table.mesh.put(&pod.key, Some(&Arc::new(restored)));
-        table
-    }
-
     /// Whether an address is a Service's cluster IP or that of a published pod.
     pub fn is_in_cluster(&self, address: IpAddr) -> bool {
         self.mesh.services.get(address).is_some() || self.workload(address).is_some()
@@ -270,19 +223,12 @@ impl Table {
     /// The pod with this address, and its key. Pods are published only while the mesh needs them.
     pub fn workload(&self, address: IpAddr) -> Option<(&Key, &Workload)> {
         let (_, pod) = self.mesh.pods.get(address)?;
-        let (key, resource) = self.mesh.workloads.get_key_value(pod)?;
-        Some((key, &resource.workload))
+        self.mesh.workloads.get(pod)
     }
 
     /// Looks up a pod by name. This also finds host-network pods.
     pub(super) fn workload_named(&self, namespace: &str, name: &str) -> Option<(&Key, &Workload)> {
-        let (key, resource) = self.mesh.workloads.get_key_value(&Key::new(Kind::Workload, namespace, name))?;
-        Some((key, &resource.workload))
-    }
-
-    /// All published pods.
-    pub fn population(&self) -> PodSet {
-        PodSet(self.mesh.workloads.clone())
+        self.mesh.workloads.get(&Key::new(Kind::Workload, namespace, name))
     }
 
     /// The cluster IPs and ports of all Service ports that have declared routes.

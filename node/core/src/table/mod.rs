@@ -29,6 +29,7 @@ mod node_sets;
 mod path;
 mod permission;
 mod plain_rule;
+mod pod_set;
 mod pods;
 mod policy;
 mod policy_filters;
@@ -89,12 +90,13 @@ pub use layer4::Layer4Match;
 use listening::Certificates;
 pub use listening::ListenerRequirements;
 pub use matched::{Matched, OwnedMatch};
+pub use mesh::CapturedAddresses;
 use mesh::Mesh;
-pub use mesh::{CapturedAddresses, PodRecord, PodSet};
 pub use mismatch::Mismatch;
 #[doc(hidden)]
 pub use moved_hosts::Successor;
 pub use permission::{Permission, Ruling};
+pub use pod_set::{PodBaseline, PodRecord, PodSet};
 pub use policy::{Flow, Origin};
 pub(crate) use report::BypassKind;
 pub use report::{

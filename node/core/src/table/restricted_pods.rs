@@ -3,14 +3,17 @@
 //! A rule that admits only some clients protects the pods of its Service and of its backends, on that port. Only pods in
 //! the route's namespace count, so that no team can close another's.
 
+mod update;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use http::StatusCode;
 
+use self::update::Protection;
+use super::address_claims::AddressClaims;
 use super::route::CompiledRoute;
-use super::selected_pods::SelectedPods;
 use super::shared::SharedMap;
 use super::{Action, Decision, Matched, RequestHead, Table};
 use crate::admission::identity::includes;
@@ -25,19 +28,31 @@ type Port = (Key, u16);
 pub(super) struct RestrictedPods {
     /// The routes that have a restriction on a Service of their own namespace.
     pub(super) routes: SharedMap<Key, Arc<CompiledRoute>>,
-    index: Arc<Index>,
-    /// The pods that each protected Service selects. One can accept connections long before it is listed.
-    selected: Arc<BTreeMap<Key, SelectedPods>>,
+    /// The routes that have a restriction on each frontend's port.
+    routes_on: AddressClaims<Key, Port>,
+    /// By frontend.
+    protections: SharedMap<Port, Arc<Protection>>,
+    /// The frontends whose rules protect each pod's port.
+    pub(super) by_address: AddressClaims<Port, SocketAddr>,
+    /// The protected Services, and those that list a protected pod.
+    by_service: SharedMap<Key, Arc<ProtectedEndpoints>>,
+    /// The Services of `by_service` that list each address.
+    services_by_address: AddressClaims<Key>,
+    /// The frontends whose protection depends on a Service or its slices.
+    readers_by_service: AddressClaims<Port, Key>,
+    /// The frontends whose protection depends on the pods and endpoints with an address.
+    readers_by_address: AddressClaims<Port>,
+    /// The frontends whose protected Services may select a pod of a namespace.
+    readers_by_namespace: AddressClaims<Port, Arc<str>>,
 }
 
-#[derive(Debug, Default, PartialEq)]
-struct Index {
-    /// The frontends whose rules protect each pod's port.
-    by_address: BTreeMap<SocketAddr, BTreeSet<Port>>,
-    /// The routes that have a restriction on each frontend's port.
-    routes_on: BTreeMap<Port, BTreeSet<Key>>,
-    /// The protected addresses among the endpoints of each Service's port.
-    by_service: BTreeMap<Key, BTreeMap<u16, BTreeMap<Port, Vec<SocketAddr>>>>,
+/// The endpoints of one Service.
+#[derive(Debug, Default)]
+struct ProtectedEndpoints {
+    /// The protected endpoints, by the Service's port and the protecting frontend.
+    by_port: BTreeMap<u16, BTreeMap<Port, Vec<SocketAddr>>>,
+    /// The addresses of all endpoints, protected or not.
+    addresses: Vec<IpAddr>,
 }
 
 /// A rule of a Service's own routes, whose restrictions a request has to pass.
@@ -74,14 +89,7 @@ impl RestrictedPods {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.index.routes_on.is_empty()
-    }
-}
-
-impl Index {
-    fn add(&mut self, service: &Key, port: u16, frontend: &Port, address: SocketAddr) {
-        let of_port = self.by_service.entry(service.clone()).or_default().entry(port).or_default();
-        of_port.entry(frontend.clone()).or_default().push(address);
+        self.routes_on.is_empty()
     }
 }
 
@@ -93,60 +101,6 @@ fn service_ports(action: &Action) -> impl Iterator<Item = Port> {
 }
 
 impl Table {
-    /// Finds the protected pods again, after a change of routes, Services or pods.
-    pub(super) fn index_restricted_pods(&mut self, changed: &[&Key]) {
-        if self.restricted_pods.routes.is_empty() && self.restricted_pods.is_empty() {
-            return;
-        }
-        let mut index = Index::default();
-        let mut protected: BTreeSet<(Port, Port)> = BTreeSet::new();
-        for (key, route) in self.restricted_pods.routes.iter() {
-            for (frontend, action) in route.restricted_service_rules() {
-                let parent =
-                    Frontend::of(&frontend.0).map(|it| (Key::new(Kind::Service, it.namespace, it.service), frontend.1));
-                protected.extend(service_ports(action).chain(parent).map(|service| (frontend.clone(), service)));
-                index.routes_on.entry(frontend).or_default().insert(key.clone());
-            }
-        }
-        let mut listing: BTreeSet<&Key> = protected.iter().map(|(_, (service, _))| service).collect();
-        let select = |service: &Key| self.select_pods(service, self.restricted_pods.selected.get(service), changed);
-        let selected = BTreeMap::from_iter(listing.iter().map(|&service| (service.clone(), select(service))));
-        for (frontend, (service, port)) in &protected {
-            let mut addresses = self.services.addresses(service, *port);
-            let unlisted = selected.get(service).into_iter().flat_map(|it| self.selected_addresses(service, *port, it));
-            addresses.extend(unlisted.map(|(address, node)| (address, Some(node.into()))));
-            for (address, node) in addresses {
-                match self.workload(address.ip()) {
-                    Some((pod, _)) if pod.namespace == frontend.0.namespace => {
-                        index.by_address.entry(address).or_default().insert(frontend.clone());
-                        listing.extend(self.services.listed_by(node.as_deref().unwrap_or_default(), address));
-                    }
-                    // A node's address, for example, is not the team's. Its own Service is.
-                    None if service.namespace == frontend.0.namespace => index.add(service, *port, frontend, address),
-                    _ => {}
-                }
-            }
-        }
-        for service in listing {
-            self.index_service(service, &mut index);
-        }
-        self.restricted_pods.selected = Arc::new(selected);
-        if index != *self.restricted_pods.index {
-            self.restricted_pods.index = Arc::new(index);
-            self.mesh.policies.invalidate();
-        }
-    }
-
-    fn index_service(&self, service: &Key, index: &mut Index) {
-        for port in self.services.port_numbers(service) {
-            for (address, _) in self.services.addresses(service, port) {
-                for frontend in index.by_address.get(&address).cloned().into_iter().flatten() {
-                    index.add(service, port, &frontend, address);
-                }
-            }
-        }
-    }
-
     /// Whether any Service has a route of its own with a restriction.
     pub fn has_restricted_services(&self) -> bool {
         !self.restricted_pods.is_empty()
@@ -154,21 +108,18 @@ impl Table {
 
     /// The frontends, each with its port, whose restrictions protect a pod's port.
     pub fn restricting_frontends(&self, pod: SocketAddr) -> impl Iterator<Item = (&Key, u16)> {
-        let frontends = self.restricted_pods.index.by_address.get(&pod).into_iter().flatten();
-        frontends.map(|(frontend, port)| (frontend, *port))
+        self.restricted_pods.by_address.all(pod).iter().map(|(frontend, port)| (frontend, *port))
     }
 
     /// The addresses of the pods that the restrictions on a frontend's port protect.
     pub(super) fn pods_restricted_by(&self, frontend: &Key, port: u16) -> BTreeSet<IpAddr> {
-        let own = (frontend.clone(), port);
-        let protected = self.restricted_pods.index.by_address.iter().filter(|(_, frontends)| frontends.contains(&own));
-        protected.map(|(address, _)| address.ip()).collect()
+        let protection = self.restricted_pods.protections.get(&(frontend.clone(), port));
+        protection.into_iter().flat_map(|it| &it.pods).map(SocketAddr::ip).collect()
     }
 
     /// Whether a route has all the restrictions of a frontend's port. Its requests have passed those, wherever they arrived.
     pub fn is_only_restricting_route(&self, route: &Key, frontend: &Key, port: u16) -> bool {
-        let routes = self.restricted_pods.index.routes_on.get(&(frontend.clone(), port));
-        routes.is_some_and(|routes| routes.iter().eq([route]))
+        self.restricted_pods.routes_on.all_of(&(frontend.clone(), port)).iter().eq([route])
     }
 
     /// The frontends other than the client's own whose restrictions protect the pods of a backend of `route`.
@@ -181,7 +132,7 @@ impl Table {
     ) -> impl Iterator<Item = (&'t Port, &'t Vec<SocketAddr>)> {
         let of_backend = match backend {
             BackendTarget::Service { service, port } if frontend.kind == Kind::Frontend => {
-                self.restricted_pods.index.by_service.get(service).and_then(|ports| ports.get(port))
+                self.restricted_pods.by_service.get(service).and_then(|endpoints| endpoints.by_port.get(port))
             }
             _ => None,
         };
@@ -198,10 +149,10 @@ impl Table {
     /// Whether a rule that protects the pods of a mesh rule's backends sets an identity header.
     pub(super) fn is_set_by_producer(&self, frontend: &Key, matched: &Matched<'_>, name: &str) -> bool {
         let Ok(port) = matched.listener.parse() else { return false };
-        let RestrictedPods { routes, index, .. } = &self.restricted_pods;
+        let RestrictedPods { routes, routes_on, .. } = &self.restricted_pods;
         let backends = matched.action.backends.iter();
         backends.flat_map(|it| self.other_frontends(frontend, port, matched.route, &it.target)).any(|(other, _)| {
-            let routes = index.routes_on.get(other).into_iter().flatten().filter_map(|key| routes.get(key));
+            let routes = routes_on.all_of(other).iter().filter_map(|key| routes.get(key));
             let mut rules = routes.flat_map(|route| route.restricted_service_rules());
             rules.any(|(of, action)| of == *other && includes(action.admission_headers(), name))
         })
@@ -245,16 +196,16 @@ impl Table {
     /// may rewrite paths, so the request's path then says nothing about which rule it belongs to.
     fn reaches_stricter_backend(&self, frontend: &Port, matched: &Action, pods: &[SocketAddr]) -> bool {
         let reached = |action: &Action| -> BTreeSet<SocketAddr> {
-            let by_service = &self.restricted_pods.index.by_service;
-            let lists =
-                service_ports(action).filter_map(|(service, port)| by_service.get(&service)?.get(&port)?.get(frontend));
+            let by_service = &self.restricted_pods.by_service;
+            let lists = service_ports(action)
+                .filter_map(|(service, port)| by_service.get(&service)?.by_port.get(&port)?.get(frontend));
             lists.flatten().copied().collect()
         };
         let rewrites = matched.own_filters().any(Filter::rewrites_path);
         let own = if rewrites { BTreeSet::new() } else { reached(matched) };
         let others: BTreeSet<&SocketAddr> = pods.iter().filter(|pod| !own.contains(pod)).collect();
-        let keys = self.restricted_pods.index.routes_on.get(frontend).filter(|_| !others.is_empty());
-        let routes = keys.into_iter().flatten().filter_map(|key| self.restricted_pods.routes.get(key));
+        let keys = self.restricted_pods.routes_on.all_of(frontend).iter().filter(|_| !others.is_empty());
+        let routes = keys.filter_map(|key| self.restricted_pods.routes.get(key));
         let mut rules = routes.flat_map(|route| route.restricted_service_rules()).filter(|(of, _)| of == frontend);
         rules.any(|(_, action)| {
             action.is_stricter_than(matched) && reached(action).iter().any(|pod| others.contains(&pod))

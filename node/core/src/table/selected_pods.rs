@@ -17,11 +17,19 @@ impl Table {
             .any(|(_, pod)| selector.is_none_or(|it| it.labels.selects(&pod.labels)))
     }
 
+    /// Whether a pod is enrolled, and a Service selects it.
+    pub(super) fn selects_pod(&self, service: &Key, pod: &Key) -> bool {
+        let Some(selector) = self.selector_of(service).filter(|_| service.namespace == pod.namespace) else {
+            return false;
+        };
+        self.mesh.enrolled_pod(pod).is_some_and(|pod| selector.labels.selects(&pod.labels))
+    }
+
     /// The enrolled pods that a Service selects. With those from before an update, only the `changed` pods are tested.
     pub(super) fn select_pods(&self, service: &Key, before: Option<&SelectedPods>, changed: &[&Key]) -> SelectedPods {
-        let Some(selector) = self.selector_of(service) else { return SelectedPods::default() };
-        let is_selected =
-            |key: &Key| self.mesh.enrolled_pod(key).is_some_and(|pod| selector.labels.selects(&pod.labels));
+        if self.selector_of(service).is_none() {
+            return SelectedPods::default();
+        }
         let before = before.filter(|_| !changed.contains(&service));
         let to_test = match before {
             Some(_) => Vec::from_iter(changed.iter().copied().filter(|key| key.namespace == service.namespace)),
@@ -29,7 +37,7 @@ impl Table {
         };
         let mut selected = before.cloned().unwrap_or_default();
         for key in to_test {
-            selected.set(key.clone(), is_selected(key).then_some(()));
+            selected.set(key.clone(), self.selects_pod(service, key).then_some(()));
         }
         selected
     }

@@ -3,7 +3,9 @@
 //! Endpoint eligibility follows kube-proxy: the ready endpoints or, if there are none, those that are terminating but
 //! still serving.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+mod update;
+
+use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
@@ -11,12 +13,13 @@ use smallvec::SmallVec;
 
 use super::pods::{Slice, SliceEndpoint};
 use super::shared::SharedMap;
-use super::topology::{Locality, TopologyPreference};
+use super::topology::Locality;
 use super::{Endpoint, LocalEndpointState, ServicePort, ServingEndpoint};
 use crate::balance::EndpointState;
-use crate::resource::{self, Resource};
+use crate::collections::HashMap;
+use crate::resource;
 use crate::session;
-use crate::snapshot::{self, AppProtocol, Key, SessionAffinity};
+use crate::snapshot::{self, Key};
 
 /// All Services, and all endpoints by node.
 #[derive(Clone, Debug, Default)]
@@ -63,29 +66,14 @@ struct AddressEntry {
 }
 
 /// A Service: its source resources and the ports derived from them.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug)]
 struct ServiceEntry {
+    /// Shared by the entries of its addresses.
+    key: Arc<Key>,
     service: Option<Arc<resource::Service>>,
     /// Sorted by key.
     slices: SmallVec<[(Key, Arc<Slice>); 1]>,
     ports: Vec<(u16, ServicePort)>,
-}
-
-impl ServiceEntry {
-    /// Adds or replaces a slice; `None` removes it.
-    fn put(&mut self, key: &Key, slice: Option<Arc<Slice>>) {
-        match (self.slices.binary_search_by(|(known, _)| known.cmp(key)), slice) {
-            (Ok(at), Some(slice)) => self.slices[at].1 = slice,
-            (Ok(at), None) => drop(self.slices.remove(at)),
-            (Err(at), Some(slice)) => self.slices.insert(at, (key.clone(), slice)),
-            (Err(_), None) => {}
-        }
-    }
-}
-
-fn count_ip(ips: &mut SharedMap<IpAddr, u32>, ip: IpAddr, by: i32) {
-    let count = ips.get(&ip).copied().unwrap_or(0).saturating_add_signed(by);
-    ips.set(ip, (count > 0).then_some(count));
 }
 
 /// Endpoints by port name, merged from all slices in order, without duplicate addresses.
@@ -101,15 +89,6 @@ impl Services {
     /// An empty UDP index for a peer at `locality`.
     pub(super) fn of_udp(locality: Locality) -> Self {
         Services { udp: true, ..Services::at(locality) }
-    }
-
-    /// Whether a resource is relevant to this index.
-    fn is_relevant(&self, resource: &Resource) -> bool {
-        match resource {
-            Resource::Endpoints(slice) => !self.udp || !slice.udp.is_empty(),
-            Resource::Service(service) => !self.udp || !service.udp.is_empty(),
-            _ => true,
-        }
     }
 
     /// A Service's port.
@@ -183,6 +162,11 @@ impl Services {
         self.entries.get_key_value(service).map(|(key, _)| key)
     }
 
+    /// The Service that a slice belongs to.
+    pub(super) fn owner(&self, slice: &Key) -> Option<&Key> {
+        self.owners.get(slice)
+    }
+
     /// The state of an address on a node. It is usable if it is usable for any Service.
     pub(super) fn hosted(&self, node: &str, address: SocketAddr) -> LocalEndpointState {
         let Some(found) = self.nodes.get(node).and_then(|addresses| addresses.get(&at(address))) else {
@@ -197,7 +181,7 @@ impl Services {
         let collect = || {
             let mut ips = SharedMap::default();
             for (_, addresses) in self.nodes.iter().filter(|(node, _)| !node.is_empty()) {
-                addresses.iter().for_each(|((ip, _), _)| count_ip(&mut ips, *ip, 1));
+                addresses.iter().for_each(|((ip, _), _)| _ = ips.add_count(*ip, 1));
             }
             ips
         };
@@ -227,213 +211,13 @@ impl Services {
         })
     }
 
-    /// Applies changed (`Some`) and removed (`None`) Services and slices. Returns the next state and the number of
-    /// endpoints visited.
-    pub(super) fn update<'a>(
-        &self,
-        changes: impl Iterator<Item = (&'a Key, Option<&'a Arc<Resource>>)>,
-    ) -> (Self, usize) {
-        let mut next = self.clone();
-        let mut dirty: BTreeSet<Key> = BTreeSet::new();
-        for (key, resource) in changes {
-            // Most Services have no UDP ports and are left out of the UDP index.
-            match resource.filter(|resource| self.is_relevant(resource)).map(|resource| &**resource) {
-                Some(Resource::Endpoints(slice)) => {
-                    let service = next.key(&slice.service).unwrap_or(&slice.service).clone();
-                    if next.owners.get(key) != Some(&service) {
-                        dirty.extend(next.disown(key));
-                        next.owners.insert(key.clone(), service.clone());
-                    }
-                    let known = |name: &str| next.nodes.get_key_value(name).map(|(name, _)| Arc::clone(name));
-                    let small = Arc::new(Slice::of(slice, self.udp, known));
-                    next.change(&service, |entry| entry.put(key, Some(small)));
-                    dirty.insert(service);
-                }
-                Some(Resource::Service(service)) => {
-                    next.change(key, |entry| entry.service = Some(Arc::clone(service)));
-                    dirty.insert(key.clone());
-                }
-                Some(_) => {}
-                None if key.kind == snapshot::Kind::Endpoints => dirty.extend(next.disown(key)),
-                None if next.entries.get(key).is_none() => {}
-                None => {
-                    next.change(key, |entry| entry.service = None);
-                    dirty.insert(key.clone());
-                }
-            }
-        }
-        let unlisted: usize = dirty.iter().map(|key| next.unlist(key, self)).sum();
-        let listed: usize = dirty.iter().map(|key| next.rebuild(key, self)).sum();
-        let sorted = next.infer_zone();
-        (next, unlisted + listed + sorted)
-    }
-
     pub(super) fn zone(&self) -> Option<&str> {
         self.effective.zone.as_deref()
-    }
-
-    pub(super) fn set_node_zone(&mut self, node: &Arc<str>, zone: Option<Arc<str>>) {
-        self.node_zones.set(Arc::clone(node), zone);
-        self.zone_is_stale |= self.is_own(node);
-        self.infer_zone();
-    }
-
-    /// Takes the zone from this node's label or endpoints, unless it is configured. In the rare case that the zone
-    /// changes, all Services are rebuilt. Returns the number of endpoints visited.
-    fn infer_zone(&mut self) -> usize {
-        let doubt = std::mem::take(&mut self.zone_is_stale);
-        let Some(node) = self.configured.node.as_deref().filter(|_| doubt && self.configured.zone.is_none()) else {
-            return 0;
-        };
-        let listed = self.nodes.get(node).into_iter().flat_map(|addresses| addresses.values());
-        let mut seen = 0;
-        let listed = listed.inspect(|_| seen += 1).flat_map(|address| &address.listed);
-        let mut named: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
-        listed.filter_map(|listed| listed.zone.as_ref()).for_each(|zone| *named.entry(zone).or_default() += 1);
-        // Ties go to the first zone by name, so that the result is deterministic.
-        let most = named.into_iter().max_by(|(a, m), (b, n)| m.cmp(n).then_with(|| b.cmp(a)));
-        let zone = self.node_zones.get(node).or(most.map(|(zone, _)| zone)).cloned();
-        if zone == self.effective.zone {
-            return seen;
-        }
-        self.effective = Arc::new(Locality { node: self.configured.node.clone(), zone });
-        let old = self.clone();
-        let all: Vec<Key> = self.entries.iter().map(|(key, _)| key.clone()).collect();
-        let unlisted: usize = all.iter().map(|key| self.unlist(key, &old)).sum();
-        let listed: usize = all.iter().map(|key| self.rebuild(key, &old)).sum();
-        self.zone_is_stale = false;
-        seen + unlisted + listed
     }
 
     /// The ports of a Service for this index's transport.
     fn declared<'s>(&self, service: &'s resource::Service) -> &'s [snapshot::ServicePort] {
         if self.udp { &service.udp } else { &service.ports }
-    }
-
-    fn is_own(&self, node: &str) -> bool {
-        self.configured.node.as_deref() == Some(node)
-    }
-
-    /// Removes a slice from its Service and returns that Service.
-    fn disown(&mut self, slice: &Key) -> Option<Key> {
-        let owner = self.owners.remove(slice)?;
-        self.change(&owner, |entry| entry.put(slice, None));
-        Some(owner)
-    }
-
-    fn change(&mut self, service: &Key, change: impl FnOnce(&mut ServiceEntry)) {
-        if let Some(entry) = self.entries.get_or_default(service) {
-            change(Arc::make_mut(entry));
-        }
-    }
-
-    /// Removes the address entries that a Service had in `old`, and drops addresses that no Service lists any more.
-    /// Returns the number of entries.
-    fn unlist(&mut self, service: &Key, old: &Services) -> usize {
-        let Some(entry) = old.entries.get(service) else { return 0 };
-        let mut count = 0;
-        for (address, pod) in merge(&entry.slices).into_values().flatten() {
-            count += 1;
-            let (node, address) = (pod.node.as_deref().unwrap_or_default(), at(address));
-            self.zone_is_stale |= self.is_own(node);
-            let Some(addresses) = self.nodes.get_mut(node) else { continue };
-            if let Some(found) = addresses.get_mut(&address) {
-                found.listed.retain(|listed| *listed.by != *service);
-                if found.listed.is_empty() {
-                    addresses.remove(&address);
-                    if let Some(ips) = self.node_ips.get_mut().filter(|_| !node.is_empty()) {
-                        count_ip(ips, address.0, -1);
-                    }
-                }
-            }
-            if addresses.is_empty() {
-                self.nodes.remove(node);
-            }
-        }
-        count
-    }
-
-    /// Rebuilds a Service from its slices, and carries over live endpoint state from `self` or `old`. Returns the
-    /// number of addresses.
-    fn rebuild(&mut self, key: &Key, old: &Services) -> usize {
-        let Some(mut entry) = self.entries.remove(key).map(|entry| ServiceEntry::clone(&entry)) else { return 0 };
-        if entry.service.is_none() && entry.slices.is_empty() {
-            return 0;
-        }
-        let (service, slices) = (entry.service.clone(), entry.slices.clone());
-        let declared = service.as_deref();
-        let merged = merge(&slices);
-        let (by, mut count) = (Arc::new(key.clone()), 0);
-        for (name, endpoints) in &merged {
-            let app = declared.and_then(|service| self.declared(service).iter().find(|port| port.name == *name));
-            let app = app.map_or(AppProtocol::default(), |port| port.app);
-            let any_ready = endpoints.iter().any(|(_, endpoint)| endpoint.ready);
-            for (address, endpoint) in endpoints {
-                let leaving = endpoint.terminating && !endpoint.ready && any_ready;
-                let hosted = if leaving { LocalEndpointState::Terminating } else { LocalEndpointState::Here(app) };
-                self.list(&by, endpoint, *address, hosted, old);
-                count += 1;
-            }
-        }
-        let ports = declared.map(|service| self.declared(service)).unwrap_or_default();
-        let affinity = declared.map_or(SessionAffinity::default(), |service| service.affinity);
-        let wish = declared.map_or(TopologyPreference::default(), TopologyPreference::of);
-        let of = |port: &snapshot::ServicePort| {
-            let all = merged.get(port.name.as_str()).map(Vec::as_slice).unwrap_or_default();
-            let (near, far) = wish.split(&self.effective, eligible(all));
-            let made = |listed: &[&(SocketAddr, &SliceEndpoint)]| -> Vec<Endpoint> {
-                listed.iter().filter_map(|(address, endpoint)| self.endpoint(*address, endpoint)).collect()
-            };
-            let mut endpoints = made(&near);
-            let preferred = endpoints.len();
-            endpoints.extend(made(&far));
-            endpoints.shrink_to_fit();
-            let known = old.port(key, port.port);
-            let retries = known.map_or_else(Arc::default, |known| Arc::clone(&known.retries));
-            let tls = port.tls.as_ref().map(|tls| match known.and_then(|known| known.tls.as_ref()) {
-                Some(known) if **known == *tls => Arc::clone(known),
-                _ => Arc::new(tls.clone()),
-            });
-            let (app, proxy_protocol) = (port.app, port.proxy_protocol);
-            let retry = declared.and_then(|service| service.retry);
-            (port.port, ServicePort { app, tls, proxy_protocol, affinity, endpoints, preferred, retries, retry })
-        };
-        entry.ports = ports.iter().map(of).collect();
-        self.entries.insert(key.clone(), Arc::new(entry));
-        count
-    }
-
-    /// Records a Service's entry for an address.
-    fn list(
-        &mut self,
-        service: &Arc<Key>,
-        endpoint: &SliceEndpoint,
-        address: SocketAddr,
-        hosted: LocalEndpointState,
-        old: &Services,
-    ) {
-        let (node, address) = (endpoint.node.clone().unwrap_or_default(), at(address));
-        let known = old.nodes.get(&node).and_then(|addresses| addresses.get(&address));
-        self.zone_is_stale |= self.is_own(&node);
-        let zone = || endpoint.zone.clone();
-        let addresses = self.nodes.get_or_default(&node);
-        let new = addresses.as_ref().is_some_and(|addresses| addresses.get(&address).is_none());
-        if let Some(ips) = self.node_ips.get_mut().filter(|_| new && !node.is_empty()) {
-            count_ip(ips, address.0, 1);
-        }
-        if let Some(found) = addresses.and_then(|addresses| addresses.get_or_default(&address)) {
-            if let Some(known) = known.filter(|_| new) {
-                found.state = Arc::clone(&known.state);
-            }
-            // An address listed under two port names is usable if either entry is.
-            match found.listed.binary_search_by(|listed| listed.by.cmp(service)) {
-                Ok(at) if matches!(found.listed[at].hosted, LocalEndpointState::Terminating) => {
-                    found.listed[at].hosted = hosted
-                }
-                Ok(_) => {}
-                Err(at) => found.listed.insert(at, AddressEntry { by: Arc::clone(service), hosted, zone: zone() }),
-            }
-        }
     }
 
     /// Builds an endpoint with the live state recorded for its address.
@@ -454,22 +238,12 @@ fn at(address: SocketAddr) -> IpPort {
     (address.ip(), address.port())
 }
 
-/// The endpoints that may be picked.
-fn eligible<'m, 'r>(
-    all: &'m [(SocketAddr, &'r SliceEndpoint)],
-) -> impl Iterator<Item = &'m (SocketAddr, &'r SliceEndpoint)> {
-    let any_ready = all.iter().any(|(_, endpoint)| endpoint.ready);
-    all.iter().filter(move |(_, endpoint)| match any_ready {
-        true => endpoint.ready,
-        false => endpoint.serving && endpoint.terminating,
-    })
-}
-
 /// Merges slices by port name. An address may be in two slices while it moves between them; the entry that is more
 /// ready wins.
 fn merge(slices: &[(Key, Arc<Slice>)]) -> EndpointsByPort<'_> {
     let mut merged = EndpointsByPort::new();
-    let mut seen: HashMap<(&str, SocketAddr), usize> = HashMap::new();
+    let mut seen: HashMap<(&str, SocketAddr), usize> = HashMap::default();
+    seen.reserve(slices.iter().map(|(_, slice)| slice.ports.len() * slice.pods.len()).sum());
     for (_, slice) in slices {
         for (name, number) in &slice.ports {
             let list = merged.entry(name).or_default();

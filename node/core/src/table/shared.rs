@@ -204,6 +204,16 @@ impl<K: Hash + Eq + Clone, V: Clone, const LEAF: usize> SharedMap<K, V, LEAF> {
     }
 }
 
+impl<K: Hash + Eq + Clone> SharedMap<K, u32> {
+    /// Changes the count of a key, and removes the key at zero. Returns whether the key was added or removed.
+    pub(super) fn add_count(&mut self, key: K, by: i32) -> bool {
+        let before = self.get(&key).copied().unwrap_or(0);
+        let now = before.saturating_add_signed(by);
+        self.set(key, (now > 0).then_some(now));
+        (before > 0) != (now > 0)
+    }
+}
+
 impl<K, V, const LEAF: usize> Node<K, V, LEAF> {
     fn same(&self, other: &Self) -> bool {
         match (self, other) {

@@ -57,9 +57,12 @@ fn update(old: &Table, head: SnapshotId, changes: &[ResourceChange]) -> Table {
     next.rebind(&stale, &mut routes);
     next.reroute(old, &gateways, &routes);
     next.update_sockets(&gateways, capture);
-    if !(routes.is_empty() && services.is_empty()) || last.keys().any(|key| key.kind == Kind::Workload) {
-        let changed = last.keys().copied().filter(|key| matches!(key.kind, Kind::Workload | Kind::Service));
-        next.index_restricted_pods(&Vec::from_iter(changed));
+    next.update_restricted_pods(old, last.keys().copied());
+    if last.keys().any(|key| key.kind == Kind::Service) {
+        next.mesh.exposed_plan = Arc::default();
+    }
+    if last.keys().any(|key| !matches!(key.kind, Kind::Workload | Kind::Endpoints | Kind::NamespaceMesh)) {
+        next.mesh.config_stamp = Arc::default();
     }
     let trust_changed = last.keys().any(|key| key.kind == Kind::TrustBundle);
     if trust_changed || !gateways.is_empty() || routes.values().any(has_restriction) {
@@ -166,7 +169,9 @@ impl Table {
     }
 
     fn put_pod(&mut self, key: &Key, pod: Option<&Arc<Pod>>) {
-        self.exposed.put_pod(key, pod);
+        if self.exposed.put_pod(key, pod) {
+            self.mesh.exposed_plan = Arc::default();
+        }
         self.mesh.put(key, pod);
     }
 
