@@ -12,7 +12,7 @@ pub(crate) struct Placements {
     pub gateways: Arc<BTreeMap<Key, Placement>>,
 }
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq)]
 pub(crate) struct Placement {
     pub selector: NodeSelector,
     pub members: Arc<BTreeSet<String>>,

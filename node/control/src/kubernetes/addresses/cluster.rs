@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use k8s_openapi::api::core::v1::Pod;
@@ -28,10 +29,10 @@ const GATEWAY_PODS: &str = "app.kubernetes.io/name=meshgate-gateway";
 const DELETED_NODE_MEMORY: Duration = Duration::from_hours(1);
 
 /// Facts by node name. Each is `None` until it has been read.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct NodeFacts {
     /// The pod that endpoints on the node refer to.
-    pub(super) pods: Option<BTreeMap<String, PodRef>>,
+    pub(super) pods: Option<BTreeMap<String, Arc<PodRef>>>,
     /// The nodes with a gateway pod that is ready, and is not being deleted.
     pub(super) running: Option<BTreeSet<String>>,
     /// The addresses of the type `ExternalIP`.
@@ -66,7 +67,7 @@ struct GatewayPod {
     unfinished: bool,
     staying: bool,
     created: Option<Timestamp>,
-    reference: PodRef,
+    reference: Arc<PodRef>,
 }
 
 /// Keeps `facts` up to date while it is polled. Never returns.
@@ -123,21 +124,21 @@ fn gateway_pod(pod: &Raw) -> GatewayPod {
         unfinished: !matches!(status["phase"].as_str(), Some("Succeeded" | "Failed")),
         staying: metadata["deletionTimestamp"].is_null(),
         created: metadata["creationTimestamp"].as_str().and_then(|time| time.parse().ok()),
-        reference: PodRef {
+        reference: Arc::new(PodRef {
             namespace: pod.namespace().unwrap_or_default(),
             name: pod.name_any(),
             uid: metadata["uid"].as_str().unwrap_or_default().to_owned(),
-        },
+        }),
     }
 }
 
 /// The best pod of each node.
-fn choose<'a>(pods: impl Iterator<Item = &'a GatewayPod>) -> BTreeMap<String, PodRef> {
+fn choose<'a>(pods: impl Iterator<Item = &'a GatewayPod>) -> BTreeMap<String, Arc<PodRef>> {
     let mut pods: Vec<&GatewayPod> = pods.collect();
     pods.sort();
     let mut best = BTreeMap::new();
     for pod in pods {
-        best.extend(pod.node.clone().map(|node| (node, pod.reference.clone())));
+        best.extend(pod.node.clone().map(|node| (node, Arc::clone(&pod.reference))));
     }
     best
 }

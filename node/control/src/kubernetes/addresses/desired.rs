@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::ops::Deref;
 use std::sync::Arc;
 
 use meshgate_config::{GatewayAddresses, ServiceType};
@@ -10,15 +11,50 @@ use meshgate_core::intent::{Infrastructure, ServiceParameters};
 use meshgate_core::object::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::Key;
 
+use super::endpoints::NodeEndpoint;
 use super::{AddressOptions, PublishedGateway, names};
 use crate::kubernetes::view::ObservedObject;
 use crate::placement::Placement;
 
 /// The existing Services and EndpointSlices that meshgate manages.
-pub(super) type ExistingObjects = BTreeMap<ObjectRef, Arc<ObservedObject>>;
+pub(super) type ExistingObjects = BTreeMap<ObjectRef, Arc<ExistingObject>>;
+
+/// A Service or EndpointSlice, with the fields that every plan reads already parsed.
+pub(super) struct ExistingObject {
+    pub(super) seen: Arc<ObservedObject>,
+    /// The UID in its first owner reference.
+    pub(super) owner_uid: Option<String>,
+    /// The port of a slice.
+    pub(super) port: Option<u16>,
+    /// The sorted endpoints of a slice.
+    pub(super) endpoints: Vec<NodeEndpoint>,
+}
+
+impl ExistingObject {
+    pub(super) fn new(seen: Arc<ObservedObject>) -> Self {
+        let object = seen.object();
+        let listed = object["endpoints"].as_array().into_iter().flatten();
+        let mut endpoints = Vec::from_iter(listed.filter_map(NodeEndpoint::from_json));
+        endpoints.sort();
+        ExistingObject {
+            seen,
+            owner_uid: object["metadata"]["ownerReferences"][0]["uid"].as_str().map(str::to_owned),
+            port: object["ports"][0]["port"].as_u64().and_then(|port| u16::try_from(port).ok()),
+            endpoints,
+        }
+    }
+}
+
+impl Deref for ExistingObject {
+    type Target = ObservedObject;
+
+    fn deref(&self) -> &ObservedObject {
+        &self.seen
+    }
+}
 
 /// A Gateway that needs a Service.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) struct ServiceRequest {
     /// Its key.
     pub(super) key: Key,

@@ -1,10 +1,13 @@
 //! Computes the endpoints of a Gateway's port: the nodes on which it is bound.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshgate_core::snapshot::Key;
+use serde::Deserialize as _;
+use serde_json::{Value, json};
 
 use super::cluster::{Leaving, PodRef};
 use super::{PublishedGateway, ServingPeer};
@@ -26,7 +29,38 @@ pub(super) struct NodeEndpoint {
     /// Whether it accepts new connections. MetalLB announces an address from a node until this is false.
     pub(super) serving: bool,
     /// The gateway pod on its node, if that is known.
-    pub(super) pod: Option<PodRef>,
+    pub(super) pod: Option<Arc<PodRef>>,
+}
+
+impl NodeEndpoint {
+    /// What identifies it while its conditions change.
+    pub(super) fn id(&self) -> (IpAddr, Option<&str>) {
+        (self.address, self.node.as_deref())
+    }
+
+    /// Reads an item of a slice's `endpoints`.
+    pub(super) fn from_json(endpoint: &Value) -> Option<Self> {
+        Some(NodeEndpoint {
+            address: endpoint["addresses"][0].as_str()?.parse().ok()?,
+            node: endpoint["nodeName"].as_str().map(str::to_owned),
+            ready: endpoint["conditions"]["ready"].as_bool().unwrap_or(true),
+            serving: endpoint["conditions"]["serving"].as_bool().unwrap_or(true),
+            pod: endpoint.get("targetRef").and_then(|pod| PodRef::deserialize(pod).ok()).map(Arc::new),
+        })
+    }
+
+    /// The item of a slice's `endpoints`.
+    pub(super) fn to_json(&self) -> Value {
+        let conditions = json!({"ready": self.ready, "serving": self.serving, "terminating": !self.ready});
+        let mut object = json!({"addresses": [self.address], "conditions": conditions});
+        if let Some(node) = &self.node {
+            object["nodeName"] = json!(node);
+        }
+        if let Some(pod) = &self.pod {
+            object["targetRef"] = json!(**pod);
+        }
+        object
+    }
 }
 
 /// The sorted node endpoints for a Gateway's port that is bound at `target`. `before` holds the endpoints that are
@@ -47,9 +81,8 @@ pub(super) fn node_endpoints(
     running: Option<&BTreeSet<String>>,
 ) -> Vec<NodeEndpoint> {
     let isolated = !peers.iter().any(|peer| peer.alive);
-    let is_known = |peer: &ServingPeer, address: IpAddr| {
-        before.iter().any(|endpoint| endpoint.node.as_deref() == Some(&peer.node) && endpoint.address == address)
-    };
+    let known = HashSet::<_>::from_iter(before.iter().map(NodeEndpoint::id));
+    let is_known = |peer: &ServingPeer, address: IpAddr| known.contains(&(address, Some(peer.node.as_str())));
     let bound = |peer: &ServingPeer, address: IpAddr| {
         // An address that is not the node's own belongs to a pool, which all nodes serve.
         let concerns = |at: SocketAddr| at.ip() == address || !peer.addresses.contains(&at.ip());
@@ -67,14 +100,13 @@ pub(super) fn node_endpoints(
             (serving || peer.draining && is_known(peer, address)).then_some(endpoint)
         })
     });
-    let lost = before.iter().filter_map(|endpoint| {
-        match peers.iter().find(|peer| Some(peer.node.as_str()) == endpoint.node.as_deref()) {
-            _ if isolated => Some(endpoint.clone()),
-            None => (!settled).then(|| endpoint.clone()),
-            Some(peer) => {
-                let is_silent = !peer.alive && running.is_some_and(|running| running.contains(&peer.node));
-                is_silent.then(|| NodeEndpoint { ready: false, ..endpoint.clone() })
-            }
+    let by_node = HashMap::<_, _>::from_iter(peers.iter().map(|peer| (&peer.node, peer)));
+    let lost = before.iter().filter_map(|endpoint| match endpoint.node.as_ref().and_then(|node| by_node.get(node)) {
+        _ if isolated => Some(endpoint.clone()),
+        None => (!settled).then(|| endpoint.clone()),
+        Some(peer) => {
+            let is_silent = !peer.alive && running.is_some_and(|running| running.contains(&peer.node));
+            is_silent.then(|| NodeEndpoint { ready: false, ..endpoint.clone() })
         }
     });
     let mut endpoints: Vec<NodeEndpoint> = heard.chain(lost).collect();
@@ -84,11 +116,11 @@ pub(super) fn node_endpoints(
 
 /// Keeps the endpoints on the members of a node set. A former member stays, out of rotation, while it drains.
 pub(super) fn confine(endpoints: &mut Vec<NodeEndpoint>, placement: &Placement, before: &[NodeEndpoint]) {
+    let written = HashSet::<_>::from_iter(before.iter().filter_map(|endpoint| endpoint.node.as_ref()));
     endpoints.retain_mut(|endpoint| {
         let Some(node) = endpoint.node.as_ref().filter(|node| !placement.members.contains(*node)) else { return true };
         endpoint.ready = false;
-        (placement.all_others_drain || placement.draining.contains(node))
-            && before.iter().any(|it| it.node == endpoint.node)
+        (placement.all_others_drain || placement.draining.contains(node)) && written.contains(node)
     });
 }
 
@@ -106,15 +138,20 @@ pub(super) fn withdraw(endpoints: &mut [NodeEndpoint], leaving: &BTreeMap<String
     if !endpoints.iter().any(|endpoint| endpoint.ready && leaving(endpoint).is_none()) {
         return;
     }
+    // An earlier leader may have seen the lead end.
+    let stopped = HashSet::<_>::from_iter(before.iter().filter(|known| !known.serving).map(|known| &known.node));
     for endpoint in endpoints {
         let Some(leaving) = leaving(endpoint) else { continue };
         endpoint.ready = false;
         if let Leaving::Removed { since } = leaving {
-            // An earlier leader may have seen the lead end.
-            let has_stopped = before.iter().any(|known| known.node == endpoint.node && !known.serving);
-            endpoint.serving &= since.elapsed() < REMOVAL_LEAD && !has_stopped;
+            endpoint.serving &= since.elapsed() < REMOVAL_LEAD && !stopped.contains(&endpoint.node);
         }
     }
+}
+
+/// The number of nodes that are being removed, and whose endpoints will stop serving without a further event.
+pub(super) fn count_in_removal_lead(leaving: &BTreeMap<String, Leaving>) -> usize {
+    leaving.values().filter(|it| matches!(it, Leaving::Removed { since } if since.elapsed() < REMOVAL_LEAD)).count()
 }
 
 /// What the written endpoints say about leaving nodes, for a leader that has not read the nodes yet.

@@ -2,7 +2,7 @@
 //!
 //! The Services have no selector, because selectors do not cross namespaces. Instead, the slices list the nodes on
 //! which a Gateway's port is bound. Only the leader writes ([`ServiceWriter`]). The desired state is computed without I/O
-//! ([`mod@plan`], [`endpoints`], [`resolve`]).
+//! ([`mod@plan`], [`endpoints`], [`slices`], [`resolve`]).
 
 mod cluster;
 mod desired;
@@ -16,12 +16,14 @@ mod removal;
 mod request;
 mod resolve;
 mod service;
+mod slices;
 #[cfg(test)]
 mod tests;
 mod writer;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 
 use meshgate_core::compile::Allocations;
 use meshgate_core::object::ObjectKind;
@@ -31,7 +33,7 @@ pub use removal::{remove_services, remove_services_in};
 pub use resolve::{Address, AddressError, Addresses};
 pub use writer::ServiceWriter;
 
-use self::desired::ExistingObjects;
+use self::desired::{ExistingObject, ExistingObjects};
 use super::view::ObjectsView;
 use meshgate_config::{GatewayAddresses, Publish};
 
@@ -88,12 +90,18 @@ pub struct AddressOptions {
     pub publish: Publish,
 }
 
-/// The Services and EndpointSlices that meshgate created.
-fn present(view: &ObjectsView) -> ExistingObjects {
-    [ObjectKind::Service, ObjectKind::EndpointSlice].into_iter().flat_map(|kind| view.objects_of_kind(kind)).collect()
+/// The Services and EndpointSlices that meshgate created. Those that are unchanged since `before` are not parsed again.
+fn present(view: &ObjectsView, before: &ExistingObjects) -> ExistingObjects {
+    let objects =
+        [ObjectKind::Service, ObjectKind::EndpointSlice].into_iter().flat_map(|kind| view.objects_of_kind(kind));
+    let parsed = objects.map(|(name, seen)| {
+        let known = before.get(&name).filter(|known| Arc::ptr_eq(&known.seen, &seen)).cloned();
+        (name, known.unwrap_or_else(|| Arc::new(ExistingObject::new(seen))))
+    });
+    parsed.collect()
 }
 
 /// The addresses that earlier leaders allocated to Gateways, recovered from the API server.
 pub(super) fn allocations(view: &ObjectsView) -> Allocations {
-    recover::allocations(&present(view))
+    recover::allocations(&present(view, &ExistingObjects::new()))
 }

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::object::{ObjectKind, ObjectRef};
 
-use super::desired::{ExistingObjects, ServiceRequest};
+use super::desired::{ExistingObject, ExistingObjects, ServiceRequest};
 use super::{AddressOptions, names};
-use crate::kubernetes::view::ObservedObject;
 
 /// The Gateway that a Service was created for.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
@@ -18,10 +17,10 @@ enum Owner {
 }
 
 impl Owner {
-    fn of(service: &ObservedObject) -> Option<Owner> {
+    fn of(service: &ExistingObject) -> Option<Owner> {
         match service.annotations.get(names::GATEWAY) {
             Some(gateway) => Some(Owner::Name(gateway.clone())),
-            None => Some(Owner::Uid(service.object().pointer("/metadata/ownerReferences/0/uid")?.as_str()?.to_owned())),
+            None => service.owner_uid.clone().map(Owner::Uid),
         }
     }
 
@@ -32,12 +31,12 @@ impl Owner {
 }
 
 /// Whether a Service was created for this Gateway.
-fn owns(request: &ServiceRequest, service: &ObservedObject) -> bool {
+fn owns(request: &ServiceRequest, service: &ExistingObject) -> bool {
     Owner::of(service).is_some_and(|owner| Owner::all_for(request).any(|gateway| gateway == owner))
 }
 
 /// A Service and its name.
-pub(super) type OwnedService<'a> = (&'a ObjectRef, &'a ObservedObject);
+pub(super) type OwnedService<'a> = (&'a ObjectRef, &'a ExistingObject);
 
 /// The Services that are not being deleted, by owner.
 pub(super) struct ServicesByOwner<'a>(BTreeMap<Owner, Vec<OwnedService<'a>>>);

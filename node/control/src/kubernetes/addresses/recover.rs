@@ -10,19 +10,17 @@ use meshgate_core::object::ObjectKind;
 use meshgate_core::snapshot::{GatewayAddress, Key, Kind, TargetPort, Transport};
 use serde_json::Value;
 
-use super::desired::ExistingObjects;
+use super::desired::{ExistingObject, ExistingObjects};
 use super::names;
-use super::plan::{read, slices_of};
-use crate::kubernetes::view::ObservedObject;
+use super::slices::slices_of;
 
 /// Allocations by Gateway. In `pool` mode, the addresses are the endpoints without a node name. Otherwise the Service
 /// gives the target ports.
 pub(super) fn allocations(present: &ExistingObjects) -> Allocations {
     let services = present.iter().filter(|(name, seen)| name.kind == ObjectKind::Service && !seen.deleting);
-    let allocation = |(name, seen): (_, &Arc<ObservedObject>)| {
+    let allocation = |(name, seen): (_, &Arc<ExistingObject>)| {
         let (namespace, gateway) = seen.annotations.get(names::GATEWAY)?.split_once('/')?;
-        let slices = slices_of(name, present);
-        let endpoints = slices.iter().filter_map(|slice| present.get(slice)).flat_map(|seen| read(&seen.object()).1);
+        let endpoints = slices_of(name, present).flat_map(|(_, slice)| &slice.endpoints);
         let fixed: BTreeSet<IpAddr> =
             endpoints.filter(|endpoint| endpoint.node.is_none()).map(|endpoint| endpoint.address).collect();
         let address = match fixed.is_empty() {

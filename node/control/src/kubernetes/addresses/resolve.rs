@@ -73,13 +73,13 @@ pub(super) fn not_assigned(message: &str) -> AddressError {
 /// The addresses to publish for a Gateway that is reached at the nodes with these `endpoints`.
 pub(super) fn of_nodes(
     publish: &Publish,
-    endpoints: &[NodeEndpoint],
+    endpoints: &[&NodeEndpoint],
     facts: &NodeFacts,
 ) -> Result<Vec<Address>, AddressError> {
     if endpoints.is_empty() {
         return Err(AddressError { reason: NO_NODE, message: "no node serves the Gateway".to_owned() });
     }
-    let external = |endpoint: &NodeEndpoint| facts.external.as_ref()?.get(endpoint.node.as_ref()?);
+    let external = |endpoint: &&NodeEndpoint| facts.external.as_ref()?.get(endpoint.node.as_ref()?);
     let ips: BTreeSet<IpAddr> = match publish.node_addresses {
         NodeAddresses::InternalIP => endpoints.iter().map(|endpoint| endpoint.address).collect(),
         NodeAddresses::ExternalIP => endpoints.iter().filter_map(external).flatten().copied().collect(),
@@ -88,11 +88,13 @@ pub(super) fn of_nodes(
     let parse = |text: &String| text.parse().map_or_else(|_| Address::Hostname(text.clone()), Address::Ip);
     let mut all = Vec::new();
     // The configured addresses come first, because a Gateway's status has room for only 16.
-    for address in publish.addresses.iter().map(parse).chain(ips.into_iter().map(Address::Ip)) {
+    for address in publish.addresses.iter().map(parse) {
         if !all.contains(&address) {
             all.push(address);
         }
     }
+    let others = Vec::from_iter(ips.into_iter().map(Address::Ip).filter(|address| !all.contains(address)));
+    all.extend(others);
     if all.is_empty() {
         return Err(not_assigned(
             "no node that serves the Gateway has an ExternalIP; change kubernetes.publish in the reconcilers' configuration",

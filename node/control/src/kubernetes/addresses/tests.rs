@@ -1,5 +1,6 @@
 //! Tests of the Services, EndpointSlices and addresses of Gateways.
 
+mod many_nodes;
 mod parameters;
 
 use std::sync::Arc;
@@ -12,7 +13,7 @@ use meshgate_core::snapshot::{GatewayAddress, Key, Kind, SnapshotId, TargetPort,
 use serde_json::{Value, json};
 
 use super::cluster::{NodeFacts, PodRef};
-use super::desired::{ExistingObjects, ServiceRequest};
+use super::desired::{ExistingObject, ExistingObjects, ServiceRequest};
 use super::plan::{Serving, Write, Writes, protect_from_deletion, ready_endpoints};
 use super::recover::allocations;
 use super::resolve::{Address, AddressError, of_nodes, resolve_addresses};
@@ -124,7 +125,8 @@ fn merge(into: &mut Value, patch: &Value) {
 
 impl Server {
     fn present(&self) -> ExistingObjects {
-        self.objects.iter().map(|(name, object)| (name.clone(), Arc::new(ObservedObject::new(object, true)))).collect()
+        let existing = |object| Arc::new(ExistingObject::new(Arc::new(ObservedObject::new(object, true))));
+        self.objects.iter().map(|(name, object)| (name.clone(), existing(object))).collect()
     }
 
     fn take(&mut self, writes: Writes) {

@@ -22,7 +22,8 @@ use tracing::{debug, warn};
 
 use super::cluster::{self, NodeFacts};
 use super::desired::{ExistingObjects, ServiceRequest};
-use super::plan::{Serving, Write, plan, protect_from_deletion, ready_endpoints};
+use super::endpoints::count_in_removal_lead;
+use super::plan::{Serving, Writes, plan, protect_from_deletion, ready_endpoints};
 use super::probe::{Probes, Wait};
 use super::request::send;
 use super::resolve::{Address, AddressError, Addresses, not_assigned, of_nodes, resolve_addresses};
@@ -41,8 +42,14 @@ const COLLECT: Duration = Duration::from_millis(10);
 /// Interval of the leadership check.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-/// Interval of replanning without a change, for timers that have run out. A plan takes time linear in the Gateways.
-const REPLAN_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval of the check for timers that have run out, and for other changes without a notification.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// The pause after a plan, as a multiple of the time that it took. In a large cluster, some node is always changing.
+const PAUSE_FACTOR: u32 = 9;
+
+/// The longest pause after a plan.
+const MAX_PAUSE: Duration = Duration::from_secs(1);
 
 /// How long the view may take to reflect a write. A creation that is repeated earlier finds its own object in the way.
 const VIEW_LAG: Duration = Duration::from_secs(5);
@@ -93,15 +100,31 @@ struct ServiceWriteState {
 
 type FinishedWrite = (ObjectRef, Result<(), String>);
 
+/// The inputs of a plan that change without a notification.
+#[derive(PartialEq)]
+struct PolledInputs {
+    requests: Vec<ServiceRequest>,
+    /// The existing objects that are not protected from deletion.
+    objects: Vec<ObjectRef>,
+    settled: bool,
+    nodes_in_removal_lead: usize,
+}
+
 struct ServiceTerm<'a> {
     writer: &'a ServiceWriter,
     began: Instant,
+    /// The objects as the last plan saw them.
+    present: ExistingObjects,
+    /// The last plan.
+    writes: Writes,
+    /// The inputs of the last plan. `None` after the notification of a change.
+    planned_for: Option<PolledInputs>,
     records: HashMap<ObjectRef, ServiceWriteState>,
     flights: FuturesUnordered<BoxFuture<'static, FinishedWrite>>,
     /// When each Service was first seen, to time the wait for a load balancer's address.
     service_since: BTreeMap<ObjectRef, Instant>,
-    /// When each Gateway last had an address in this term.
-    last_served: BTreeMap<Key, Instant>,
+    /// Since when each Gateway without an address has had none in this term.
+    unserved_since: BTreeMap<Key, Instant>,
     probes: Probes,
     facts: watch::Receiver<NodeFacts>,
     /// The Services whose names were refused to a Gateway, so that each is logged once.
@@ -138,38 +161,50 @@ impl ServiceWriter {
         let mut session = ServiceTerm {
             writer: self,
             began: Instant::now(),
+            present: ExistingObjects::new(),
+            writes: Writes::new(),
+            planned_for: None,
             records: HashMap::new(),
             flights: FuturesUnordered::new(),
             service_since: BTreeMap::new(),
-            last_served: BTreeMap::new(),
+            unserved_since: BTreeMap::new(),
             probes: Probes::default(),
             facts: facts.clone(),
             contested: BTreeSet::new(),
             first: true,
             failures: LogThrottle::new(),
         };
-        let mut looked: Option<Instant> = None;
+        let mut due = Instant::now();
+        let mut not_before = due;
         while leads() {
             // While the source is being read from scratch, the Gateways' settings are unknown.
             let entered = self.leader.book().entered(term.epoch);
-            if entered && looked.is_none_or(|at| at.elapsed() >= REPLAN_INTERVAL) {
-                scene.mark_unchanged();
-                view.mark_unchanged();
-                let closing_now = closing.borrow_and_update().clone();
+            let started = Instant::now();
+            if entered && started >= due {
+                let closing_now = closing.borrow().clone();
                 session.reconcile(&closing_now);
-                looked = Some(Instant::now());
+                not_before = Instant::now() + MAX_PAUSE.min(started.elapsed() * PAUSE_FACTOR);
+                due = not_before.max(started + CHECK_INTERVAL);
             }
-            tokio::select! {
-                Some((object, landed)) = session.flights.next() => session.finish_write(&object, landed),
-                () = session.probes.next() => {}
-                () = &mut watching => {}
-                Ok(()) = facts.changed() => {}
-                Ok(()) = closing.changed() => {}
-                Ok(()) = scene.changed() => tokio::time::sleep(COLLECT).await,
-                Ok(()) = view.changed() => tokio::time::sleep(COLLECT).await,
-                () = tokio::time::sleep(POLL_INTERVAL) => continue,
+            if entered {
+                session.start_writes();
             }
-            looked = None;
+            let pause = if entered { due.saturating_duration_since(Instant::now()) } else { POLL_INTERVAL };
+            let delay = tokio::select! {
+                Some((object, landed)) = session.flights.next() => {
+                    session.finish_write(&object, landed);
+                    continue;
+                }
+                () = session.probes.next() => Duration::ZERO,
+                () = &mut watching => Duration::ZERO,
+                Ok(()) = facts.changed() => Duration::ZERO,
+                Ok(()) = closing.changed() => Duration::ZERO,
+                Ok(()) = scene.changed() => COLLECT,
+                Ok(()) = view.changed() => COLLECT,
+                () = tokio::time::sleep(pause.min(POLL_INTERVAL)) => continue,
+            };
+            session.planned_for = None;
+            due = due.min(not_before.max(Instant::now() + delay));
         }
     }
 
@@ -219,21 +254,37 @@ impl ServiceWriter {
 }
 
 impl ServiceTerm<'_> {
+    /// Plans the writes and publishes the addresses, unless nothing has changed.
     fn reconcile(&mut self, closing: &BTreeSet<String>) {
         let scene = self.writer.scene.borrow().clone();
         let requests = self.writer.service_requests(&scene);
-        let mut present = present(&self.writer.view);
-        let facts = self.facts.borrow().clone();
+        self.present = present(&self.writer.view, &self.present);
+        let all = self.present.clone();
+        let mut present = all.clone();
+        protect_from_deletion(&mut present, &requests, |gateway| self.writer.may_return(gateway));
+        let receiver = self.facts.clone();
+        let facts = receiver.borrow();
         let settled = self.began.elapsed() >= SETTLE;
+        let inputs = PolledInputs {
+            requests,
+            objects: present.keys().cloned().collect(),
+            settled,
+            nodes_in_removal_lead: facts.leaving.as_ref().map_or(0, count_in_removal_lead),
+        };
+        let has_changed = self.planned_for.as_ref() != Some(&inputs);
+        // The reason for a missing address changes with time, and with failed writes.
+        let lacks_address = self.writer.told.borrow().values().any(Result::is_err);
         // A new leader must not withdraw external addresses just because it has not read them yet.
-        if settled
+        let knows_addresses = settled
             || facts.external.is_some()
-            || self.writer.options.publish.node_addresses != NodeAddresses::ExternalIP
-        {
-            self.publish_addresses(&requests, &present, &facts);
+            || self.writer.options.publish.node_addresses != NodeAddresses::ExternalIP;
+        if knows_addresses && (has_changed || lacks_address) {
+            self.publish_addresses(&inputs.requests, &all, &facts);
             self.first = false;
         }
-        protect_from_deletion(&mut present, &requests, |gateway| self.writer.may_return(gateway));
+        if !has_changed {
+            return;
+        }
         let serving = Serving {
             peers: &scene.peers,
             closing,
@@ -242,36 +293,38 @@ impl ServiceTerm<'_> {
             running: facts.running.as_ref(),
             leaving: facts.leaving.as_ref(),
         };
-        let writes = plan(&self.writer.options, &requests, serving, &present);
-        self.records.retain(|object, record| record.in_flight || writes.contains_key(object));
-        for (object, write) in writes {
-            let from = present.get(&object).map(|seen| seen.resource_version.clone()).unwrap_or_default();
-            self.start(object, write, from);
-        }
+        self.writes = plan(&self.writer.options, &inputs.requests, serving, &present);
+        self.planned_for = Some(inputs);
+        self.records.retain(|object, record| record.in_flight || self.writes.contains_key(object));
     }
 
-    /// Sends a write, unless one is in flight or the view does not reflect the last one yet.
-    fn start(&mut self, object: ObjectRef, write: Write, from: String) {
+    /// Sends the planned writes. An object is skipped while a write is in flight or the view does not reflect the last one.
+    fn start_writes(&mut self) {
         let now = Instant::now();
-        if self.flights.len() >= PARALLEL {
-            return;
-        }
-        let known = self.records.get(&object);
-        if known.is_some_and(|known| known.in_flight || now < known.again && (known.from == from || known.failures > 0))
-        {
-            return;
-        }
-        let (failures, error) = known.map_or((0, None), |known| (known.failures, known.error.clone()));
-        self.records
-            .insert(object.clone(), ServiceWriteState { from, in_flight: true, again: now + RETRY, failures, error });
-        let client = self.writer.client.clone();
-        self.flights.push(Box::pin(async move {
-            let landed = send(&client, &object, &write).await;
-            if landed.is_ok() {
-                debug!(%object, "wrote the object");
+        for (object, write) in &self.writes {
+            if self.flights.len() >= PARALLEL {
+                return;
             }
-            (object, landed)
-        }));
+            let from = self.present.get(object).map_or("", |seen| seen.resource_version.as_str());
+            let known = self.records.get(object);
+            if known.is_some_and(|it| it.in_flight || now < it.again && (it.from == from || it.failures > 0)) {
+                continue;
+            }
+            let (failures, error) = known.map_or((0, None), |known| (known.failures, known.error.clone()));
+            let record =
+                ServiceWriteState { from: from.to_owned(), in_flight: true, again: now + RETRY, failures, error };
+            self.records.insert(object.clone(), record);
+            let client = self.writer.client.clone();
+            let object = object.clone();
+            let write = write.clone();
+            self.flights.push(Box::pin(async move {
+                let landed = send(&client, &object, &write).await;
+                if landed.is_ok() {
+                    debug!(%object, "wrote the object");
+                }
+                (object, landed)
+            }));
+        }
     }
 
     fn finish_write(&mut self, object: &ObjectRef, landed: Result<(), String>) {
@@ -319,13 +372,12 @@ impl ServiceTerm<'_> {
             };
             let current = services.current(options, request);
             let addresses = self.addresses(request, current, present, facts, &missing);
-            let last_served = self.last_served.entry(request.key.clone()).or_insert_with(Instant::now);
-            if addresses.is_ok() {
-                *last_served = Instant::now();
-            }
-            now.insert(request.key.clone(), addresses.map_err(|error| error.after(last_served.elapsed())));
+            let addresses = addresses.map_err(|error| {
+                error.after(self.unserved_since.entry(request.key.clone()).or_insert_with(Instant::now).elapsed())
+            });
+            now.insert(request.key.clone(), addresses);
         }
-        self.last_served.retain(|key, _| now.contains_key(key));
+        self.unserved_since.retain(|key, _| now.get(key).is_some_and(Result::is_err));
         self.probes.keep(|key| now.contains_key(key));
         self.service_since.retain(|name, _| present.contains_key(name));
         self.writer.told.send_if_modified(|told| {
@@ -351,8 +403,13 @@ impl ServiceTerm<'_> {
         let begun = self.began.checked_sub(BALANCER).filter(|_| self.first).unwrap_or_else(Instant::now);
         let since = current.map(|(name, _)| *self.service_since.entry(name.clone()).or_insert(begun));
         let waited = since.is_some_and(|since| since.elapsed() >= BALANCER);
-        let endpoints = current.map(|(name, _)| ready_endpoints(name, present)).unwrap_or_default();
         let (mode, service) = (request.mode(options), current.map(|(_, seen)| seen.object()));
+        let has_own_address = matches!(
+            mode,
+            GatewayAddresses::Service { service_type: ServiceType::LoadBalancer | ServiceType::ClusterIP, .. }
+        );
+        let at_nodes = current.filter(|_| !has_own_address);
+        let endpoints = at_nodes.map(|(name, _)| ready_endpoints(name, present)).unwrap_or_default();
         let service = service.as_ref().ok_or_else(|| not_assigned(missing));
         let addresses =
             resolve_addresses(&mode, request, service, of_nodes(&options.publish, &endpoints, facts), waited)?;

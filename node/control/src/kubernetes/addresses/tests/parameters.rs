@@ -30,7 +30,7 @@ fn endpoints_name_their_pods_and_stay_without_one() {
     server.settle(&options, &requests, &peers);
     let write = |server: &mut Server, name: &str| {
         let pod = PodRef { namespace: "meshgate-system".into(), name: name.into(), uid: format!("uid-{name}") };
-        let pods = BTreeMap::from([("node1".to_owned(), pod)]);
+        let pods = BTreeMap::from([("node1".to_owned(), Arc::new(pod))]);
         let closing = Default::default();
         let serving = Serving {
             peers: &peers,
@@ -158,7 +158,8 @@ fn each_type_of_service_publishes_its_own_addresses() {
 fn further_addresses_of_the_nodes_are_published() {
     let (mut server, options, request) = (Server::default(), options(), request("web", &[80]));
     server.settle(&options, std::slice::from_ref(&request), &[peer(1)]);
-    let endpoints = ready_endpoints(&request.service(&options), &server.present());
+    let present = server.present();
+    let endpoints = ready_endpoints(&request.service(&options), &present);
     let external = [1, 2].map(|number| (format!("node{number}"), vec![[203, 0, 113, number].into()]));
     let facts = NodeFacts { external: Some(external.into()), ..NodeFacts::default() };
     let of = |node_addresses, addresses: &[&str], facts: &NodeFacts| {
