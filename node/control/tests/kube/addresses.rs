@@ -1,5 +1,6 @@
 //! Services, EndpointSlices and the addresses in statuses, on a real API server that starts without the Gateway API.
 
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -41,18 +42,25 @@ impl Peers for Peer {
     }
 }
 
-/// Tells the writer of Services what has been published, as the peer's table does.
-async fn follow(applied: Applied, scene: watch::Sender<Arc<PublishedState>>) {
-    let (node, addresses) = ("n1".to_owned(), vec![[192, 0, 2, 1].into()]);
-    let peer = ServingPeer {
-        node,
-        addresses,
+/// A peer on which everything is live.
+pub fn serving_peer(node: &str, address: Ipv4Addr) -> ServingPeer {
+    ServingPeer {
+        node: node.to_owned(),
+        addresses: vec![address.into()],
         alive: true,
         ready: true,
         draining: false,
         live: Some(LATEST),
         unbound: Vec::new(),
-    };
+    }
+}
+
+/// Tells the writer of Services what has been published, as the peer's table does.
+pub async fn follow(
+    applied: Applied,
+    peers: watch::Receiver<Vec<ServingPeer>>,
+    scene: watch::Sender<Arc<PublishedState>>,
+) {
     loop {
         let (head, snapshot) = applied.held();
         let gateways = snapshot.iter().filter(|(key, _)| key.kind == Kind::Gateway).map(|(key, leaf)| {
@@ -61,13 +69,16 @@ async fn follow(applied: Applied, scene: watch::Sender<Arc<PublishedState>>) {
                 gateway.listeners.iter().map(|listener| (listener.port, listener.protocol.transport())).collect();
             (key.clone(), PublishedGateway { address: gateway.address, ports, since: head })
         });
-        scene.send_replace(Arc::new(PublishedState { head, gateways: gateways.collect(), peers: vec![peer.clone()] }));
+        let now = PublishedState { head, gateways: gateways.collect(), peers: peers.borrow().clone() };
+        if **scene.borrow() != now {
+            scene.send_replace(Arc::new(now));
+        }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
 }
 
 /// Waits until the field at `pointer` of the object `plural/name` is as expected. A missing one is null.
-async fn until(objects: &Objects, object: &str, pointer: &str, expected: Value) {
+pub async fn until(objects: &Objects, object: &str, pointer: &str, expected: Value) {
     wait(objects, object, &format!("{pointer} = {expected}"), |now| {
         now.pointer(pointer).unwrap_or(&Value::Null) == &expected
     })
@@ -222,8 +233,9 @@ async fn ingresses_get_addresses_without_the_gateway_api_and_gateways_once_it_is
     };
     let statuses = StatusWriter { client, view, leader, addresses, controller: GATEWAY_CONTROLLER.to_owned() };
     let ((_control, drain), (problems, reported)) = (drain::channel(), watch::channel(Vec::new()));
+    let peers = watch::channel(vec![serving_peer("n1", Ipv4Addr::new(192, 0, 2, 1))]).1;
     let tasks = [
-        tokio::spawn(follow(applied, published)),
+        tokio::spawn(follow(applied, peers, published)),
         tokio::spawn(services.run(drain.clone())),
         tokio::spawn(statuses.run(Box::new(Peer(reported)), drain)),
     ];

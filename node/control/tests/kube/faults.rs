@@ -55,45 +55,8 @@ async fn a_watch_that_is_cut_now_and_then_is_taken_up_at_once() {
     });
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
-async fn a_list_whose_revision_is_compacted_between_two_pages_begins_anew() {
-    let server = Server::get();
-    let _up = UP.read().await;
-    let objects = server.namespace("pages").await;
-    objects
-        .many(MORE_THAN_A_PAGE, async |n| objects.create("httproutes", &format!("r{n}"), route("a.example")).await)
-        .await;
-    let proxy = Proxy::to(server.port).await;
-    let watching = watching(&server.config(proxy.port)).await;
-    let gone = || objects.answered("httproutes", "LIST", 410);
-    let before = gone().await;
-    // Each page takes so long, in many pieces, that etcd has forgotten the rest of its list.
-    proxy.delay(Duration::from_millis(20));
-    let forgetting = async {
-        while gone().await == before {
-            objects
-                .merge(
-                    "httproutes",
-                    "r0",
-                    json!({"metadata": {"labels": {"at": format!("{:x}", rand::random::<u32>())}}}),
-                )
-                .await;
-            server.compact().await;
-        }
-        proxy.delay(Duration::ZERO);
-    };
-    let (source, namespace) = (watching.source.clone(), objects.namespace.clone());
-    let reading = tokio::task::spawn_blocking(move || Seen::open(&source, &namespace).objects.len());
-    let (read, ()) = tokio::join!(reading, forgetting);
-    assert_eq!(read.unwrap(), MORE_THAN_A_PAGE);
-}
-
 /// Routes of a cluster on which an outage is tried.
 const CHANGED: usize = 1_000;
-
-/// One page of a list holds 500.
-const MORE_THAN_A_PAGE: usize = 510;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 #[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]

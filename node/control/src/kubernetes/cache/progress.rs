@@ -106,9 +106,13 @@ impl CacheState {
         let known = |(object, version): (&ObjectRef, &String)| {
             self.entries.get(object).is_some_and(|entry| !is_older(&entry.version, version))
         };
+        self.has_reached(collection, at) || self.count(collection) == listed.len() && listed.iter().all(known)
+    }
+
+    /// Whether the watch has delivered every change up to version `at`.
+    pub(in crate::kubernetes) fn has_reached(&self, collection: &Collection, at: Option<&str>) -> bool {
         let in_order = self.progress.get(collection).is_some_and(|progress| !progress.listing);
         in_order && at.is_some_and(|at| self.watermarks.has(collection, at))
-            || self.count(collection) == listed.len() && listed.iter().all(known)
     }
 }
 

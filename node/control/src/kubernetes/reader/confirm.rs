@@ -24,9 +24,12 @@ use crate::kubernetes::watermarks::is_older;
 /// Page size of metadata lists.
 const PAGE: u32 = 2000;
 
-/// How long a watch may lag behind the list, and how often to check.
+/// How long a watch may lag behind the list, and how much longer for each object, because a relist takes longer too.
 const BEHIND: Duration = Duration::from_millis(200);
-const POLL_INTERVAL: Duration = Duration::from_millis(10);
+const BEHIND_PER_OBJECT: Duration = Duration::from_micros(50);
+
+/// How many times the watch is checked meanwhile.
+const CHECKS: u32 = 20;
 
 #[derive(Deserialize)]
 struct Page {
@@ -78,46 +81,51 @@ impl Reader<'_> {
 
     /// Whether the watch has delivered everything that the API server now holds of a collection.
     async fn is_current(&self, collection: &Collection, resource: &ApiResource) -> bool {
-        let before = self.with(|state| state.watermarks.of(collection));
-        let Ok(Ok((at, there))) = timeout(PAGE_TIMEOUT, self.versions(collection, resource)).await else {
-            return false;
-        };
+        let before = self.with(|state| state.watermarks.of(collection)).flatten();
+        let mut there = BTreeMap::new();
+        let Some(first) = self.list_versions(collection, resource, None, &mut there).await else { return false };
+        let at = first.resource_version.as_deref();
         // The version goes back when etcd is restored from a backup. The watch then waits for version numbers that will
         // be reused, and may have delivered changes that no longer exist.
-        let went_back = |before: &str| at.as_deref().is_none_or(|at| is_older(at, before));
-        if before.flatten().is_some_and(|before| went_back(&before)) {
+        if before.is_some_and(|before| at.is_none_or(|at| is_older(at, &before))) {
             return false;
         }
-        let give_up = Instant::now() + BEHIND;
+        let mut next = first.continue_;
+        while let Some(token) = next.filter(|token| !token.is_empty()) {
+            // Some object of a large collection soon changes, which makes the rest of the list unnecessary.
+            if self.with(|state| state.has_reached(collection, at)) == Some(true) {
+                return true;
+            }
+            let Some(page) = self.list_versions(collection, resource, Some(token), &mut there).await else {
+                return false;
+            };
+            next = page.continue_;
+        }
+        let max_lag = BEHIND + BEHIND_PER_OBJECT * u32::try_from(there.len()).unwrap_or(u32::MAX);
+        let give_up = Instant::now() + max_lag;
         loop {
-            match self.with(|state| state.has_caught_up(collection, at.as_deref(), &there)) {
-                Some(false) if Instant::now() < give_up => sleep(POLL_INTERVAL).await,
+            match self.with(|state| state.has_caught_up(collection, at, &there)) {
+                Some(false) if Instant::now() < give_up => sleep(max_lag / CHECKS).await,
                 held => return held == Some(true),
             }
         }
     }
 
-    /// The version of every object of a collection, and that of the whole list.
-    async fn versions(
+    /// Adds the version of every object on one page to `there`. Returns `None` if the request fails.
+    async fn list_versions(
         &self,
         collection: &Collection,
         resource: &ApiResource,
-    ) -> kube::Result<(Option<String>, BTreeMap<ObjectRef, String>)> {
+        continue_token: Option<String>,
+        there: &mut BTreeMap<ObjectRef, String>,
+    ) -> Option<ListMeta> {
         let request = Request::new(Raw::url_path(resource, collection.namespace.as_deref()));
-        let (mut page, mut there) = (ListParams::default().limit(PAGE), BTreeMap::new());
-        loop {
-            let list = request.list_metadata(&page).map_err(kube::Error::BuildRequest)?;
-            let Page { metadata, items } = self.requests.request(list).await?;
-            there.extend(items.into_iter().flatten().map(
-                |Item { metadata: Named { name, namespace, resource_version } }| {
-                    (ObjectRef::new(collection.kind, &namespace, &name), resource_version)
-                },
-            ));
-            match metadata.continue_.filter(|token| !token.is_empty()) {
-                Some(token) => page = page.continue_token(&token),
-                None => return Ok((metadata.resource_version, there)),
-            }
+        let list = request.list_metadata(&ListParams { continue_token, ..ListParams::default().limit(PAGE) }).ok()?;
+        let Page { metadata, items } = timeout(PAGE_TIMEOUT, self.requests.request(list)).await.ok()?.ok()?;
+        for Item { metadata: Named { name, namespace, resource_version } } in items.into_iter().flatten() {
+            there.insert(ObjectRef::new(collection.kind, &namespace, &name), resource_version);
         }
+        Some(metadata)
     }
 }
 

@@ -20,7 +20,7 @@ pub(super) fn is_forbidden(error: &watcher::Error) -> bool {
     }
 }
 
-/// Whether the watch cannot resume at its version. The watcher then lists again.
+/// Whether the watch cannot resume at its version, so that a new list is needed.
 pub(super) fn is_expired(error: &watcher::Error) -> bool {
     matches!(error, watcher::Error::WatchError(status) if status.code == 410)
 }

@@ -1,28 +1,25 @@
 //! Lists and watches one collection.
 
-use std::collections::BTreeSet;
-use std::fmt::Debug;
 use std::pin::pin;
 
 use backon::{BackoffBuilder as _, ExponentialBackoff};
 use futures_util::StreamExt as _;
 use k8s_openapi::api::core::v1::Namespace;
 use kube::core::{ApiResource, DynamicResourceScope, PartialObjectMeta};
-use kube::runtime::watcher::{self, Event, watcher};
+use kube::runtime::watcher;
 use kube::{Api, Resource};
 use meshgate_core::object::ObjectRef;
-use serde::de::DeserializeOwned;
-use tokio::time::{Instant, sleep_until};
+use tokio::task::yield_now;
+use tokio::time::{Instant, sleep, sleep_until};
 
 use super::errors::{is_expired, is_forbidden, is_not_found};
-use super::{PAGE_TIMEOUT, Reader, WORKS_AFTER, explain};
-use crate::kubernetes::client::{READ_BACKOFF, WATCH_SECONDS};
+use super::listing::Listing;
+use super::requests::{self, Change, Item, Page};
+use super::{PAGE_TIMEOUT, Reader, WORKS_AFTER, explain, newer};
+use crate::kubernetes::client::READ_BACKOFF;
 use crate::kubernetes::kinds::{WatchPolicy, WatchedKind};
 use crate::kubernetes::raw::Raw;
 use crate::kubernetes::watch_scope::Collection;
-
-/// Page size of lists.
-const PAGE: u32 = 500;
 
 /// Events to process before yielding to other tasks.
 const YIELD_EVERY: usize = 32;
@@ -39,12 +36,32 @@ pub(super) struct Watch<'a> {
 enum WatchEnd {
     /// A relist is needed.
     Relist,
+    /// The API server has forgotten the version at which the watch would resume.
+    Expired,
     /// The API server no longer serves the kind in this version.
     Gone,
     /// The API server denies access in the namespace of the watch.
     Denied(String),
     /// The list or the watch failed.
     Failed(String),
+}
+
+impl WatchEnd {
+    fn of(error: &watcher::Error, collection: &Collection) -> Self {
+        if is_not_found(error) {
+            WatchEnd::Gone
+        } else if collection.namespace.is_some() && is_forbidden(error) {
+            WatchEnd::Denied(explain(error))
+        } else if is_expired(error) {
+            WatchEnd::Expired
+        } else {
+            WatchEnd::Failed(explain(error))
+        }
+    }
+
+    fn timed_out() -> Self {
+        WatchEnd::Failed(format!("the list did not respond within {PAGE_TIMEOUT:?}"))
+    }
 }
 
 impl Reader<'_> {
@@ -58,6 +75,11 @@ impl Reader<'_> {
             };
             match ended {
                 WatchEnd::Relist => {}
+                // The API server is working, so the delay that grew while it was down no longer applies.
+                WatchEnd::Expired => {
+                    backoff = READ_BACKOFF.build();
+                    self.pause(&mut backoff).await;
+                }
                 WatchEnd::Gone => return,
                 WatchEnd::Denied(error) => self.denied_in_namespace(watch, error, &mut backoff).await,
                 WatchEnd::Failed(error) => {
@@ -88,133 +110,135 @@ impl Reader<'_> {
     /// Lists and watches a collection until that fails or a relist is needed.
     async fn list_and_watch<K>(&self, watch: Watch<'_>, backoff: &mut ExponentialBackoff) -> WatchEnd
     where
-        K: Resource<DynamicType = ApiResource, Scope = DynamicResourceScope>,
-        K: Into<Raw> + Clone + Debug + DeserializeOwned + Send + 'static,
+        K: Item + Resource<DynamicType = ApiResource, Scope = DynamicResourceScope>,
     {
         let Watch { watched, resource, collection } = watch;
-        let wanted = self.cache.wanted();
+        let mut wanted = self.cache.wanted();
         let round = wanted.borrow().round;
-        let config = watcher::Config::default().timeout(WATCH_SECONDS).page_size(PAGE);
         let api: Api<K> = match &collection.namespace {
             Some(namespace) => Api::namespaced_with(self.watches.clone(), namespace, resource),
             None => Api::all_with(self.watches.clone(), resource),
         };
-        let mut stream = pin!(watcher(api, config));
-        // The objects listed so far; `None` once the list is complete.
-        let mut listing = Some(BTreeSet::new());
-        let mut works_at = None;
+        self.with(|state| state.begin_list(collection));
+        // A new round restarts only a list that has delivered nothing. A long one would otherwise never end.
+        let first = tokio::select! {
+            page = requests::page(&api, None) => match page {
+                Ok(page) => page,
+                Err(error) => return WatchEnd::of(&error, collection),
+            },
+            () = newer(&mut wanted, round) => return WatchEnd::Relist,
+            () = sleep(PAGE_TIMEOUT) => return WatchEnd::timed_out(),
+        };
+        let mut pages = pin!(requests::pages(&api, first.next.clone()));
+        let mut changes = pin!(requests::changes(&api, first.version.clone()));
         let mut outdated = pin!(self.outdated(watch, wanted, round));
+        // `None` once the list is complete.
+        let mut listing = Some(Listing::new(first.version.clone()));
+        self.take_page(watch, first, &mut listing).await;
+        let mut give_up = Instant::now() + PAGE_TIMEOUT;
+        let mut works_at = None;
         for count in 1_usize.. {
-            if count.is_multiple_of(YIELD_EVERY) {
-                tokio::task::yield_now().await;
+            if let Some(complete) = listing.take_if(|listing| listing.is_complete()) {
+                self.end_list(watch, round, &complete);
+                *backoff = READ_BACKOFF.build();
             }
-            let give_up = Instant::now() + PAGE_TIMEOUT;
-            let event = tokio::select! {
-                event = stream.next() => event,
-                () = &mut outdated => return WatchEnd::Relist,
-                () = sleep_until(give_up), if listing.is_some() => {
-                    return WatchEnd::Failed(format!("the list did not respond within {PAGE_TIMEOUT:?}"));
-                }
+            if count.is_multiple_of(YIELD_EVERY) {
+                yield_now().await;
+            }
+            // The watch goes before the pages, because the API server drops one that falls behind.
+            tokio::select! {
+                biased;
+                () = &mut outdated, if listing.is_none() => return WatchEnd::Relist,
                 () = sleep_until(works_at.unwrap_or(give_up)), if works_at.is_some() => {
                     works_at = None;
                     self.with(|state| state.set_read_error(collection, None));
                     *backoff = READ_BACKOFF.build();
-                    continue;
                 }
-            };
-            match event {
-                None => return WatchEnd::Failed("the watch ended".to_owned()),
-                Some(Ok(event)) => {
-                    let done = matches!(event, Event::InitDone);
-                    self.take_in(watch, round, event, &mut listing);
-                    if done {
-                        *backoff = READ_BACKOFF.build();
-                        works_at = None;
+                () = sleep_until(give_up), if listing.is_some() => return WatchEnd::timed_out(),
+                Some(change) = changes.next() => match change {
+                    Ok(change) => if self.take_change(watch, change, &mut listing) {
+                        give_up = Instant::now() + PAGE_TIMEOUT;
+                    },
+                    Err(error @ watcher::Error::NoResourceVersion) => return WatchEnd::of(&error, collection),
+                    Err(error) => {
+                        let end = WatchEnd::of(&error, collection);
+                        let WatchEnd::Failed(error) = end else { return end };
+                        self.report_and_pause(watched, collection, error, backoff).await;
+                        works_at = Some(Instant::now() + WORKS_AFTER);
                     }
-                }
-                Some(Err(error)) if is_not_found(&error) => return WatchEnd::Gone,
-                Some(Err(error)) if collection.namespace.is_some() && is_forbidden(&error) => {
-                    return WatchEnd::Denied(explain(&error));
-                }
-                // The API server is working, so the delay that grew while it was down no longer applies.
-                Some(Err(error)) if is_expired(&error) => {
-                    *backoff = READ_BACKOFF.build();
-                    self.pause(backoff).await;
-                }
-                Some(Err(error)) => {
-                    self.report_and_pause(watched, collection, explain(&error), backoff).await;
-                    works_at = Some(Instant::now() + WORKS_AFTER);
-                }
+                },
+                Some(page) = pages.next(), if listing.as_ref().is_some_and(|it| it.has_more) => match page {
+                    Ok(page) => {
+                        self.take_page(watch, page, &mut listing).await;
+                        give_up = Instant::now() + PAGE_TIMEOUT;
+                    }
+                    Err(error) => return WatchEnd::of(&error, collection),
+                },
             }
         }
         WatchEnd::Relist
     }
 
-    fn take_in<K: Into<Raw>>(
-        &self,
-        watch: Watch<'_>,
-        round: u64,
-        event: Event<K>,
-        listing: &mut Option<BTreeSet<ObjectRef>>,
-    ) {
-        let Watch { watched, collection, .. } = watch;
-        let named = watched.keep == WatchPolicy::Referenced;
-        match event {
-            Event::Init => {
-                *listing = Some(BTreeSet::new());
-                self.with(|state| state.begin_list(collection));
+    async fn take_page(&self, watch: Watch<'_>, page: Page, listing: &mut Option<Listing>) {
+        let Some(listing) = listing else { return };
+        for (count, object) in (1_usize..).zip(page.objects) {
+            if let Some(name) = object.name(watch.collection.kind)
+                && listing.take_listed(&name, &object.version(), &page.version)
+            {
+                self.accept(watch, &name, object);
             }
-            Event::InitApply(object) => {
-                let name = self.accept(watch, object.into());
-                if let (Some(listed), Some(name)) = (listing, name) {
-                    listed.insert(name);
-                }
-            }
-            Event::InitDone => {
-                let listed = listing.take().unwrap_or_default();
-                self.with(|state| {
-                    // A later round may have been confirmed in the meantime.
-                    let round = round.max(state.round(collection));
-                    match named {
-                        true => state.listed_names(collection, round, &listed),
-                        false => state.listed(collection, round, &listed),
-                    }
-                });
-            }
-            Event::Apply(object) => {
-                self.accept(watch, object.into());
-            }
-            Event::Delete(object) => {
-                let raw = object.into();
-                let Some(name) = raw.name(collection.kind) else { return };
-                self.with(|state| {
-                    match named {
-                        true => state.references.mark_deleted(&name),
-                        false => state.remove(&name),
-                    }
-                    state.watermarks.reached(collection, &raw.version());
-                });
+            if count.is_multiple_of(YIELD_EVERY) {
+                yield_now().await;
             }
         }
+        listing.has_more = page.next.is_some();
     }
 
-    /// Processes the current version of an object. Returns its name, if it has one.
-    fn accept(&self, watch: Watch<'_>, raw: Raw) -> Option<ObjectRef> {
+    /// Returns whether the list was waiting for this change.
+    fn take_change(&self, watch: Watch<'_>, change: Change, listing: &mut Option<Listing>) -> bool {
+        let Watch { watched, collection, .. } = watch;
+        let Some(name) = change.object.name(collection.kind) else { return false };
+        if change.is_deletion {
+            self.with(|state| {
+                match watched.keep {
+                    WatchPolicy::Referenced => state.references.mark_deleted(&name),
+                    _ => state.remove(&name),
+                }
+                state.watermarks.reached(collection, &change.object.version());
+            });
+        } else {
+            self.accept(watch, &name, change.object);
+        }
+        listing.as_mut().is_some_and(|listing| listing.take_watched(&name))
+    }
+
+    fn end_list(&self, watch: Watch<'_>, round: u64, listing: &Listing) {
+        let Watch { watched, collection, .. } = watch;
+        self.with(|state| {
+            // A later round may have been confirmed in the meantime.
+            let round = round.max(state.round(collection));
+            match watched.keep {
+                WatchPolicy::Referenced => state.listed_names(collection, round, &listing.delivered),
+                _ => state.listed(collection, round, &listing.delivered),
+            }
+        });
+    }
+
+    /// Processes the current version of an object.
+    fn accept(&self, watch: Watch<'_>, name: &ObjectRef, raw: Raw) {
         let Watch { watched, resource, collection } = watch;
-        let name = raw.name(collection.kind)?;
         let version = raw.version();
         if watched.keep == WatchPolicy::Referenced {
             self.with(|state| {
-                state.references.mark_found(&name);
-                if !state.is_known(&name, &version) {
-                    state.references.refetch(&name);
+                state.references.mark_found(name);
+                if !state.is_known(name, &version) {
+                    state.references.refetch(name);
                 }
             });
         } else {
-            self.put(watched, resource, &name, raw);
+            self.put(watched, resource, name, raw);
         }
         // Advance the watermark only after the object is stored.
         self.with(|state| state.watermarks.reached(collection, &version));
-        Some(name)
     }
 }
