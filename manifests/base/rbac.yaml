@@ -133,6 +133,14 @@ rules:
   resources: [configmaps]
   resourceNames: [meshgate-epoch, meshgate-nodes, meshgate-trust]
   verbs: [get, patch, update]
+# The older removals of Nodes, once meshgate-nodes is full.
+- apiGroups: [""]
+  resources: [configmaps]
+  resourceNames: [
+    meshgate-nodes-1, meshgate-nodes-2, meshgate-nodes-3, meshgate-nodes-4, meshgate-nodes-5, meshgate-nodes-6,
+    meshgate-nodes-7, meshgate-nodes-8, meshgate-nodes-9, meshgate-nodes-10, meshgate-nodes-11, meshgate-nodes-12,
+    meshgate-nodes-13, meshgate-nodes-14, meshgate-nodes-15, meshgate-nodes-16]
+  verbs: [get, patch]
 # CA rotation.
 - apiGroups: [""]
   resources: [secrets]

@@ -56,6 +56,13 @@ rules:
   resourceNames: [meshgate-epoch, meshgate-nodes, meshgate-trust]
   verbs: [get, patch, update]
 - apiGroups: [""]
+  resources: [configmaps]
+  resourceNames:
+  {{- range untilStep 1 17 1 }}
+  - meshgate-nodes-{{ . }}
+  {{- end }}
+  verbs: [get, patch]
+- apiGroups: [""]
   resources: [secrets]
   resourceNames: [meshgate-ca-rotation]
   verbs: [get, update]

@@ -1,6 +1,8 @@
-//! Records the cluster's Nodes in a ConfigMap, and finds those that were deleted, also while no reconciler ran.
+//! Records the cluster's Nodes in ConfigMaps, and finds those that were deleted, also while no reconciler ran.
 //!
 //! Each key is a Node's UID. Its value is the Node's name, followed by the time of its removal once it is deleted.
+
+mod layout;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -18,28 +20,25 @@ use serde_json::json;
 use tokio::time::{sleep, timeout};
 use tracing::{debug, info};
 
+use self::layout::{CONFIG_MAP, Entries, MAX_CONFIG_MAPS, removals};
 use super::bootstrap::Bootstrap;
 use super::observed_node::ObservedNode;
+use super::reader::explain;
 use super::tokens::{self, TokenError};
 use crate::LeaderHandle;
 use crate::source::SourceConfig;
-
-const CONFIG_MAP: &str = "meshgate-nodes";
 
 /// Code of the finding about a ConfigMap that cannot be written.
 const NODES_UNRECORDED: &str = "MG0509";
 
 /// Time between two comparisons with the watched Nodes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// Time between two reads of the ConfigMap, to which other reconcilers add the nodes that join through them.
+/// Time between two reads of the first ConfigMap, to which other reconcilers add the nodes that join through them.
 const READ_INTERVAL: Duration = Duration::from_secs(30);
 /// How long a join waits for its Node to be recorded.
 const RECORD_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most Nodes that one comparison looks up.
 const MAX_LOOKUPS: usize = 64;
-
-/// Values by UID.
-type Entries = BTreeMap<String, String>;
 
 impl Bootstrap {
     /// The node that a gateway's token names, and the UID of its Node, which must exist.
@@ -56,7 +55,7 @@ impl Bootstrap {
             )));
         }
         // The leader records it too, and reports failures. This covers a Node that no leader ever sees.
-        let recording = self.patch_nodes([(uid.clone(), Some(node.to_string()))].into());
+        let recording = self.patch_nodes(CONFIG_MAP, [(uid.clone(), Some(node.to_string()))].into());
         if !matches!(timeout(RECORD_TIMEOUT, recording).await, Ok(Ok(()))) {
             debug!(%node, "a joining node was not recorded in the ConfigMap {CONFIG_MAP}");
         }
@@ -68,7 +67,8 @@ impl Bootstrap {
     /// # Errors
     /// The request fails.
     pub async fn load_removed(&self, removed: &RemovedNodes) -> anyhow::Result<()> {
-        removed.add(removals(&self.read_nodes().await?));
+        let first = self.read_nodes(CONFIG_MAP).await?;
+        removed.add(first.iter().chain(&self.read_older_removals().await?).flat_map(removals));
         Ok(())
     }
 
@@ -78,38 +78,60 @@ impl Bootstrap {
         Ok(node.with_context(|| format!("cannot read the Node {name}"))?.map(|node| node.metadata).unwrap_or_default())
     }
 
-    async fn read_nodes(&self) -> anyhow::Result<Entries> {
+    async fn read_nodes(&self, name: &str) -> anyhow::Result<Option<Entries>> {
         let api: Api<ConfigMap> = Api::namespaced(self.client.clone(), &self.namespace);
-        let map = api.get_opt(CONFIG_MAP).await.with_context(|| format!("cannot read the ConfigMap {CONFIG_MAP}"))?;
-        Ok(map.and_then(|map| map.data).unwrap_or_default())
+        let map = api.get_opt(name).await.with_context(|| format!("cannot read the ConfigMap {name}"))?;
+        Ok(map.map(|map| map.data.unwrap_or_default()))
     }
 
-    async fn patch_nodes(&self, changes: BTreeMap<String, Option<String>>) -> kube::Result<()> {
+    /// The ConfigMaps after the first, which are created in order. Read them after the first, from which entries move.
+    async fn read_older_removals(&self) -> anyhow::Result<Vec<Entries>> {
+        let mut maps = Vec::new();
+        for index in 1..MAX_CONFIG_MAPS {
+            let Some(entries) = self.read_nodes(&layout::name(index)).await? else { break };
+            maps.push(entries);
+        }
+        Ok(maps)
+    }
+
+    async fn patch_nodes(&self, name: &str, changes: BTreeMap<String, Option<String>>) -> kube::Result<()> {
         let api: Api<ConfigMap> = Api::namespaced(self.client.clone(), &self.namespace);
         let patch = Patch::Merge(json!({"data": changes}));
-        match api.patch_metadata(CONFIG_MAP, &PatchParams::default(), &patch).await {
+        match api.patch_metadata(name, &PatchParams::default(), &patch).await {
             Err(kube::Error::Api(status)) if status.code == 404 => {}
             result => return result.map(drop),
         }
         let mut empty = ConfigMap::default();
-        empty.metadata.name = Some(CONFIG_MAP.to_owned());
+        empty.metadata.name = Some(name.to_owned());
         // Another reconciler may create it first, so an error counts only if the patch fails again.
         let created = api.create(&PostParams::default(), &empty).await;
-        let patched = api.patch_metadata(CONFIG_MAP, &PatchParams::default(), &patch).await;
+        let patched = api.patch_metadata(name, &PatchParams::default(), &patch).await;
         patched.map(drop).map_err(|error| created.err().unwrap_or(error))
     }
-}
 
-fn removals(entries: &Entries) -> impl Iterator<Item = RemovedNode> {
-    entries.iter().filter_map(|(uid, value)| {
-        let (name, time) = value.split_once(' ')?;
-        Some(RemovedNode::new(name, uid, time.parse().ok()?))
-    })
+    /// Patches only the entries that differ, so that those of concurrent joins stay.
+    async fn update_nodes(&self, index: usize, stored: &Entries, wanted: &Entries) -> Result<(), String> {
+        if stored == wanted {
+            return Ok(());
+        }
+        let differing = stored.keys().chain(wanted.keys()).filter(|uid| stored.get(*uid) != wanted.get(*uid));
+        let changes = BTreeMap::from_iter(differing.map(|uid| (uid.clone(), wanted.get(uid).cloned())));
+        let name = layout::name(index);
+        self.patch_nodes(&name, changes).await.map_err(|error| {
+            let effect = if index == 0 { "so" } else { &format!("so {CONFIG_MAP} will fill up, and then") };
+            format!(
+                "cannot write the ConfigMap {name}, {effect} a Node that is deleted while there is no leader keeps its \
+                 access: {}",
+                explain(&error)
+            )
+        })
+    }
 }
 
 /// Adds deleted Nodes to `removed` while this process leads, until it drains.
 pub async fn run(api: Bootstrap, leader: LeaderHandle, removed: RemovedNodes, drain: Drain) {
-    let registry = Registry { api, leader, removed, present: Entries::new(), stored: None, read_at: None };
+    let registry =
+        Registry { api, leader, removed, present: Entries::new(), stored: None, others: None, read_at: None };
     tokio::select! {
         () = registry.follow() => {}
         () = drain.reached(Phase::Draining) => {}
@@ -122,8 +144,10 @@ struct Registry {
     removed: RemovedNodes,
     /// The names of the Nodes that are not known to be deleted.
     present: Entries,
-    /// The ConfigMap's content. `None` after a failed write, until the next read.
+    /// The first ConfigMap's content. `None` after a failed write, until the next read.
     stored: Option<Entries>,
+    /// The content of the other ConfigMaps, which only the leader writes. `None` until they are read in this term.
+    others: Option<Vec<Entries>>,
     read_at: Option<Instant>,
 }
 
@@ -135,6 +159,7 @@ impl Registry {
             sleep(CHECK_INTERVAL).await;
             let Some(nodes) = self.leader.term().and_then(|_| view.nodes()) else {
                 self.present.clear();
+                self.others = None;
                 self.read_at = None;
                 continue;
             };
@@ -177,8 +202,12 @@ impl Registry {
     }
 
     async fn read(&mut self) -> anyhow::Result<()> {
-        let stored = self.api.read_nodes().await?;
+        let stored = self.api.read_nodes(CONFIG_MAP).await?.unwrap_or_default();
         self.removed.add(removals(&stored));
+        if self.others.is_none() {
+            let others = self.others.insert(self.api.read_older_removals().await?);
+            self.removed.add(others.iter().flat_map(removals));
+        }
         let removed = BTreeSet::from_iter(self.removed.all().into_iter().map(|node| node.uid));
         let is_name = |value: &str| {
             value.starts_with(|first: char| first.is_ascii_alphanumeric())
@@ -190,20 +219,25 @@ impl Registry {
         Ok(())
     }
 
-    /// Patches only the entries that differ, so that those of concurrent joins stay.
+    /// Writes the first ConfigMap last, so that a removal leaves it only once another has it.
     async fn write(&mut self) {
         let Some(stored) = self.stored.take() else { return };
-        let mut wanted = self.present.clone();
-        wanted.extend(
-            self.removed.all().into_iter().map(|node| (node.uid, format!("{} {}", node.name, node.removed_at))),
-        );
-        let differing = stored.keys().chain(wanted.keys()).filter(|uid| stored.get(*uid) != wanted.get(*uid));
-        let changes = BTreeMap::from_iter(differing.map(|uid| (uid.clone(), wanted.get(uid).cloned())));
-        let written = if changes.is_empty() { Ok(()) } else { self.api.patch_nodes(changes).await };
+        let removed = layout::entries(&self.removed.all());
+        let mut others = self.others.take().unwrap_or_default();
+        let mut failure = None;
+        for (index, wanted) in layout::others(&self.present, &removed, &others).into_iter().enumerate() {
+            others.resize_with(others.len().max(index + 1), Entries::new);
+            if let Err(error) = self.api.update_nodes(index + 1, &others[index], &wanted).await {
+                failure = Some(error);
+                break;
+            }
+            others[index] = wanted;
+        }
+        let wanted = layout::first(&self.present, &removed, &others);
+        let written = self.api.update_nodes(0, &stored, &wanted).await;
         self.stored = written.is_ok().then_some(wanted);
-        let message = written.err().map(|error| {
-            format!("cannot write the ConfigMap {CONFIG_MAP}, so a Node that is deleted while there is no leader keeps its access: {error}")
-        });
+        self.others = Some(others);
+        let message = failure.or(written.err());
         self.leader.book().set_trust_finding(NODES_UNRECORDED, Severity::Warning, message);
     }
 }

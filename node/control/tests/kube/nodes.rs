@@ -1,15 +1,16 @@
 //! What the leader does with the cluster's Nodes: it waits for their list, and records those that are deleted.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meshgate_config::Kubernetes;
 use meshgate_control::ReplicaView as _;
 use meshgate_control::kubernetes::bootstrap::Bootstrap;
 use meshgate_control::kubernetes::node_registry;
-use meshgate_core::snapshot::Kind;
+use meshgate_core::snapshot::{Kind, RemovedNode};
 use meshgate_identity::RemovedNodes;
 use meshgate_runtime::drain;
-use meshgate_testkit::poll::{eventually, eventually_some};
+use meshgate_testkit::poll::{Poller, eventually, eventually_some};
 use meshgate_wire::decode_extended;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -113,6 +114,73 @@ async fn unrecorded_nodes_are_reported_until_the_config_map_can_be_written() {
     let removed = RemovedNodes::default();
     let registry = start_registry(&removed);
     eventually("a successor finds both deletions", || names(&removed) == ["early", "late"]).await;
+    registry.abort();
+    leading.end().await;
+}
+
+/// A Node with a long name that was removed `age` seconds ago.
+fn removed_node(age: u64) -> RemovedNode {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs();
+    RemovedNode::new(&format!("ip-10-0-{age:06}.eu-central-1.compute.internal"), &format!("{age:036}"), now - age)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn a_full_record_of_0_3_0_opens_whole_and_spreads_over_several_config_maps() {
+    const STORED: u64 = 12_000;
+    const ALL: u64 = 30_000;
+    let _alone = UP.write().await;
+    let server = Server::separate("kube-node-overflow");
+    let objects = server.namespace("registry").await;
+    let stored = (0..STORED).map(removed_node).map(|node| (node.uid, format!("{} {}", node.name, node.removed_at)));
+    objects.create("configmaps", "meshgate-nodes", json!({"data": BTreeMap::from_iter(stored)})).await;
+    create_node(&objects, "late").await;
+    let read = rule(&["*"], &["*"], &["get", "list", "watch", "create"]);
+    let mut patch = rule(&[""], &["configmaps"], &["patch"]);
+    patch["resourceNames"] = json!(["meshgate-nodes"]);
+    objects.let_reader(json!([read, patch])).await;
+    let config = Kubernetes { namespace: objects.namespace.clone(), ..server.config_of_reader() };
+    let api = Bootstrap::connect(&config).await.unwrap();
+    let watching = watching(&config).await;
+    let leading = lead(&watching.source, 1, &Applied::default());
+    let (_control, drain) = drain::channel();
+    let start_registry = |removed: &RemovedNodes| {
+        tokio::spawn(node_registry::run(api.clone(), leading.leader.clone(), removed.clone(), drain.clone()))
+    };
+    let finding = || leading.leader.book().findings().into_iter().find(|finding| finding.code == "MG0509");
+    let recorded = async || {
+        let removed = RemovedNodes::default();
+        api.load_removed(&removed).await.unwrap();
+        removed.all().len() as u64
+    };
+
+    // With the Role of 0.3.0, nothing leaves the first ConfigMap.
+    let registry = start_registry(&RemovedNodes::default());
+    let message = eventually_some("the finding", finding).await.message;
+    assert!(message.contains("meshgate-nodes-1") && message.contains("forbidden"), "{message}");
+    assert_eq!(recorded().await, STORED);
+    registry.abort();
+
+    objects.let_reader(json!([rule(&["*"], &["*"], &["get", "list", "watch", "create", "patch"])])).await;
+    let removed = RemovedNodes::default();
+    removed.add((STORED..ALL).map(removed_node));
+    let registry = start_registry(&removed);
+    let poller = Poller::new(Duration::from_secs(60));
+    while finding().is_some() {
+        poller.pause(|| format!("{:?}", finding())).await;
+    }
+    registry.abort();
+    assert_eq!(recorded().await, ALL);
+    // 0.3.0 reads only this ConfigMap.
+    let first = objects.read("configmaps", "meshgate-nodes").await["data"].take();
+    let first = first.as_object().unwrap();
+    assert!(first.len() < 7000 && first.values().any(|value| value == "late"));
+    assert!((0..5000).all(|age| first.contains_key(&removed_node(age).uid)), "the newest removals have moved");
+
+    delete_node(&objects, "late").await;
+    let removed = RemovedNodes::default();
+    let registry = start_registry(&removed);
+    eventually("a successor knows every removal", || removed.all().len() as u64 == ALL + 1).await;
     registry.abort();
     leading.end().await;
 }
