@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::pin::pin;
+use std::time::Duration;
 
 use backon::BackoffBuilder as _;
 use futures_util::StreamExt as _;
@@ -10,7 +11,7 @@ use kube::runtime::watcher::{Config, Event, watcher};
 use kube::{Api, Resource, ResourceExt as _};
 use meshgate_runtime::throttle::LogThrottle;
 use serde::de::DeserializeOwned;
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, warn};
 
 use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
@@ -18,8 +19,12 @@ use super::client::{MAX_READ_DELAY, READ_BACKOFF, WATCH_SECONDS};
 /// Failures in a row after which a warning is logged, once.
 const WARN_AFTER: u32 = 6;
 
-/// Calls `changed` with the `value` of every object that `config` selects: after each complete list, and whenever a
-/// value changes. Never returns.
+/// The least time between two reports, for each object. A report costs time in proportion to all objects, so with 5,000
+/// the changes of 250 ms are reported together.
+const PAUSE_PER_OBJECT: Duration = Duration::from_micros(50);
+
+/// Calls `changed` with the `value` of every object that `config` selects: after each complete list, and after
+/// values have changed. Never returns.
 pub(super) async fn follow<K, T>(
     api: Api<K>,
     config: Config,
@@ -34,8 +39,20 @@ pub(super) async fn follow<K, T>(
     let mut backoff = READ_BACKOFF.build();
     let (mut values, mut complete, mut failures) = (BTreeMap::new(), false, 0_u32);
     let log = LogThrottle::new();
-    while let Some(event) = events.next().await {
-        let differs = match event {
+    let mut is_unreported = false;
+    let mut not_before = Instant::now();
+    loop {
+        if complete && is_unreported && Instant::now() >= not_before {
+            changed(&values);
+            is_unreported = false;
+            not_before = Instant::now() + PAUSE_PER_OBJECT * u32::try_from(values.len()).unwrap_or(u32::MAX);
+        }
+        let event = tokio::select! {
+            event = events.next() => event,
+            () = sleep_until(not_before), if complete && is_unreported => continue,
+        };
+        let Some(event) = event else { return std::future::pending().await };
+        is_unreported |= match event {
             Ok(Event::Init) => {
                 (values, complete) = (BTreeMap::new(), false);
                 false
@@ -61,9 +78,5 @@ pub(super) async fn follow<K, T>(
                 false
             }
         };
-        if complete && differs {
-            changed(&values);
-        }
     }
-    std::future::pending().await
 }

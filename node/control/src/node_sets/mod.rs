@@ -27,13 +27,14 @@ use self::keys::SealingKeys;
 use self::membership::Membership;
 use self::secrets::Secrets;
 use self::unserved::{StatusChanges, Unserved};
+use crate::ReconcileConfig;
 use crate::node_labels::NodeLabels;
 use crate::placement::Placements;
 use crate::publish::Resources;
 use crate::session::DISCOVERY_TIME;
 use crate::source::SourceConfig;
 use crate::status_store::StatusStore;
-use crate::{ReconcileConfig, zones};
+use crate::zones::Zones;
 
 /// How long a former member serves on a cluster, where load balancers poll for its health.
 const CLUSTER_DRAIN: Duration = Duration::from_secs(35);
@@ -49,6 +50,7 @@ const MAX_NAMED_PEERS: usize = 5;
 pub(crate) struct NodeSets<'a> {
     config: &'a ReconcileConfig,
     labels: NodeLabels,
+    zones: Zones,
     membership: Membership,
     generations: Generations,
     keys: SealingKeys,
@@ -85,6 +87,7 @@ impl<'a> NodeSets<'a> {
         NodeSets {
             config,
             labels: NodeLabels::default(),
+            zones: Zones::resume(published),
             membership,
             generations: Generations::resume(source, (!published.is_empty()).then_some(generations)),
             keys: SealingKeys { store: Arc::clone(&config.keys), first: config.settings.sealing_key, root },
@@ -125,7 +128,7 @@ impl<'a> NodeSets<'a> {
 
     /// Seals the secrets in `pending`, and adds the resources that change with those or with the nodes.
     pub(crate) fn complete(&mut self, pending: &mut Resources, published: &Snapshot) {
-        let mut is_outdated = self.is_step_due();
+        let mut has_other_gateways = false;
         let open = |sealed: &[u8]| self.keys.open(&self.generations.state.current, sealed);
         if self.updated_at.is_none() {
             let is_retained = |key: &Key| secrets::may_concern(key.kind) && !pending.contains_key(key);
@@ -134,16 +137,17 @@ impl<'a> NodeSets<'a> {
         for (key, resource) in pending.iter_mut().filter(|(key, _)| secrets::may_concern(key.kind)) {
             self.secrets.put(key, resource.as_mut(), open);
             if key.kind == Kind::Gateway {
-                is_outdated |= self.membership.put_gateway(key, resource.as_ref().map(selector_of));
+                has_other_gateways |= self.membership.put_gateway(key, resource.as_ref().map(selector_of));
             }
         }
+        let mut is_outdated = has_other_gateways || self.is_step_due();
         if let Some(nodes) = self.labels.take_change() {
-            zones::update(nodes, published, pending);
+            self.zones.update(nodes, pending);
             is_outdated = true;
         }
         let shared_before = self.shared_key();
         if is_outdated {
-            self.update(pending);
+            self.update(pending, has_other_gateways);
         }
         // The compiler knows only the first generation.
         if let Some(key_hash) = self.shared_key()
@@ -159,7 +163,8 @@ impl<'a> NodeSets<'a> {
         self.sets.get(&NodeSelector::default())?.keys.first().copied()
     }
 
-    fn update(&mut self, pending: &mut Resources) {
+    fn update(&mut self, pending: &mut Resources, has_other_gateways: bool) {
+        let generation_before = self.generations.state.current.clone();
         self.membership.update(self.labels.all());
         self.generations.update(self.membership.drained_at());
         let mut sets = self.membership.node_sets();
@@ -176,7 +181,9 @@ impl<'a> NodeSets<'a> {
         }
         self.keys.store.give_out(&[], &withdrawn);
         pending.extend(self.sets.keys().filter(|it| !sets.contains_key(*it)).map(|it| (resource_key(it), None)));
-        if !self.sets.is_empty() || !sets.is_empty() {
+        // Secrets are sealed for sets, whichever nodes those have.
+        let has_other_readers = has_other_gateways && !sets.is_empty() || !draining(&self.sets).eq(draining(&sets));
+        if has_other_readers || generation_before != self.generations.state.current {
             self.secrets.invalidate();
         }
         self.sets = sets;
@@ -225,6 +232,11 @@ impl<'a> NodeSets<'a> {
 fn decoded(published: &Snapshot, is_wanted: impl Fn(&Key) -> bool) -> impl Iterator<Item = (&Key, Resource)> {
     let wanted = published.iter().filter(move |(key, _)| is_wanted(key));
     wanted.filter_map(|(key, leaf)| Some((key, decode_resource(key.kind, &leaf.value).ok()?)))
+}
+
+/// Every set, with the Gateways that have left it and still drain there.
+fn draining(sets: &BTreeMap<NodeSelector, NodeSet>) -> impl Iterator<Item = (&NodeSelector, &BTreeSet<Key>)> {
+    sets.iter().map(|(selector, set)| (selector, &set.leaving_gateways))
 }
 
 fn selector_of(resource: &Resource) -> NodeSelector {
