@@ -171,6 +171,7 @@ impl Run {
         options.exclude_outbound = loaded.exclude_outbound;
         options.issuer_secret = loaded.issuer_secret;
         options.watch_namespaces = loaded.watch_namespaces;
+        options.startup_taint_key = loaded.startup_taint_key;
         app::run_with(loaded.config, options)
     }
 }

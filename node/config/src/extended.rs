@@ -23,6 +23,8 @@ pub struct ExtendedConfig {
     pub issuer_secret: Option<String>,
     /// `kubernetes.watchNamespaces`, with meshgate's own namespace added.
     pub watch_namespaces: Option<BTreeSet<String>>,
+    /// `kubernetes.startupTaintKey`.
+    pub startup_taint_key: Option<String>,
 }
 
 /// The sections that have further keys.
@@ -51,6 +53,7 @@ impl ExtendedConfig {
             config,
             exclude_outbound: sections.ambient.unwrap_or_default().exclusions()?,
             watch_namespaces: sections.kubernetes.as_ref().map_or(Ok(None), KubernetesSection::watch_namespaces)?,
+            startup_taint_key: sections.kubernetes.as_ref().map_or(Ok(None), KubernetesSection::startup_taint_key)?,
             issuer_secret: sections.kubernetes.map_or(Ok(None), KubernetesSection::issuer_secret)?,
         })
     }
@@ -98,6 +101,22 @@ mod tests {
         for list in ["", "''", "'team-*'", "'a,b'", "shop, Bank", "a/b", "a.b", &"a".repeat(64)] {
             let error = watched(&format!("watchNamespaces: [{list}]")).unwrap_err().to_string();
             assert!(error.starts_with("kubernetes.watchNamespaces"), "{list}: {error}");
+        }
+    }
+
+    #[test]
+    fn the_startup_taint_key_must_be_valid_and_not_one_of_kubernetes() {
+        let parse = |key: &str| {
+            let text =
+                format!("{{node: a, address: 10.0.0.1, run: /r, state: /t, kubernetes: {{startupTaintKey: '{key}'}}}}");
+            ExtendedConfig::parse(&text, Overrides::default()).map(|config| config.startup_taint_key)
+        };
+        for key in ["startup-taint.cluster-autoscaler.kubernetes.io/meshgate", "Not_ready.1"] {
+            assert_eq!(parse(key).unwrap().as_deref(), Some(key));
+        }
+        for key in ["", "a.io/", "/a", "a/b/c", "A.io/b", "a.io/b:NoSchedule", "a-", "node.kubernetes.io/not-ready"] {
+            let error = parse(key).unwrap_err().to_string();
+            assert!(error.starts_with("kubernetes.startupTaintKey"), "{key}: {error}");
         }
     }
 }

@@ -9,8 +9,11 @@ use serde::{Deserialize, Serialize};
 
 use crate::{GatewayAddresses, Lease, Publish};
 
-/// The longest name of a Secret.
-const MAX_SECRET_NAME: usize = 253;
+/// The longest name of a Secret, and the longest prefix of a taint's key.
+const MAX_SUBDOMAIN: usize = 253;
+
+/// The longest part of a taint's key after its prefix.
+const MAX_KEY_NAME: usize = 63;
 
 /// The longest name of a namespace.
 const MAX_NAMESPACE_NAME: usize = 63;
@@ -93,6 +96,10 @@ pub(super) struct KubernetesSection {
     /// reconcilers use it.
     #[serde(default)]
     watch_namespaces: Option<Vec<String>>,
+    /// Key of a [startup taint](../guides/ambient.md#protect-pods-on-new-nodes) that the leader removes, besides
+    /// `meshgate.dev/not-ready`. Only reconcilers use it.
+    #[serde(default)]
+    startup_taint_key: Option<String>,
 }
 
 impl From<KubernetesSection> for Kubernetes {
@@ -126,10 +133,27 @@ impl KubernetesSection {
         Ok(Some(names.iter().chain([&self.namespace]).cloned().collect()))
     }
 
+    pub(super) fn startup_taint_key(&self) -> anyhow::Result<Option<String>> {
+        let Some(key) = &self.startup_taint_key else { return Ok(None) };
+        let (prefix, name) = key.split_once('/').map_or((None, key.as_str()), |(prefix, name)| (Some(prefix), name));
+        let is_name = (1..=MAX_KEY_NAME).contains(&name.len())
+            && name.trim_matches(['-', '_', '.']) == name
+            && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
+        ensure!(
+            is_name && prefix.is_none_or(is_subdomain),
+            "kubernetes.startupTaintKey: {key:?} is not the key of a taint; give it without a value or an effect"
+        );
+        ensure!(
+            prefix != Some("node.kubernetes.io"),
+            "kubernetes.startupTaintKey: Kubernetes itself sets and removes {key}; choose another key"
+        );
+        Ok(Some(key.clone()))
+    }
+
     pub(super) fn issuer_secret(self) -> anyhow::Result<Option<String>> {
         let Some(name) = self.issuer_secret else { return Ok(None) };
         ensure!(
-            name.len() <= MAX_SECRET_NAME && name.split('.').all(is_label),
+            is_subdomain(&name),
             "kubernetes.issuerSecret: {name:?} is not the name of a Secret; give it without a namespace"
         );
         ensure!(
@@ -138,6 +162,10 @@ impl KubernetesSection {
         );
         Ok(Some(name))
     }
+}
+
+fn is_subdomain(name: &str) -> bool {
+    name.len() <= MAX_SUBDOMAIN && name.split('.').all(is_label)
 }
 
 fn is_label(label: &str) -> bool {

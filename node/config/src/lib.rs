@@ -260,7 +260,7 @@ impl Config {
     /// # Errors
     /// The file is unreadable or invalid. The message names the file and the key.
     pub fn load(path: &Path, overrides: Overrides) -> anyhow::Result<Self> {
-        let ExtendedConfig { config, exclude_outbound, issuer_secret, watch_namespaces } =
+        let ExtendedConfig { config, exclude_outbound, issuer_secret, watch_namespaces, startup_taint_key } =
             ExtendedConfig::load(path, overrides)?;
         let path = path.display();
         ensure!(
@@ -270,6 +270,10 @@ impl Config {
         ensure!(
             watch_namespaces.is_none(),
             "configuration {path}: kubernetes.watchNamespaces: needs `ExtendedConfig::load`"
+        );
+        ensure!(
+            startup_taint_key.is_none(),
+            "configuration {path}: kubernetes.startupTaintKey: needs `ExtendedConfig::load`"
         );
         ensure!(issuer_secret.is_none(), "configuration {path}: kubernetes.issuerSecret: needs `ExtendedConfig::load`");
         Ok(config)

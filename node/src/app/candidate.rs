@@ -53,6 +53,7 @@ pub(super) async fn join_election(
         source_options.features = kubernetes.into();
         source_options.accepted_policies.clone_from(&options.accepted_policies);
         source_options.namespaces.clone_from(&options.watch_namespaces);
+        source_options.startup_taint_key.clone_from(&options.startup_taint_key);
         let (source, reading) = api_server::start_source(requests.clone(), watches, source_options, drain.clone());
         tasks.spawn_ok("API server", reading);
         let own = node.clone();

@@ -76,6 +76,8 @@ pub struct RunOptions {
     pub issuer_secret: Option<String>,
     /// The namespaces that a reconciler serves, which must include its own. `None` stands for all.
     pub watch_namespaces: Option<std::collections::BTreeSet<String>>,
+    /// A further key of the startup taint.
+    pub startup_taint_key: Option<String>,
 }
 
 /// Runs a peer until SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.

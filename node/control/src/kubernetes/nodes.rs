@@ -12,6 +12,7 @@ use tokio::sync::watch;
 
 use super::index;
 use super::observed_node::ObservedNode;
+use super::raw::Raw;
 use super::view::ObjectsView;
 use super::watch_request::WatchRequest;
 use crate::source::Nodes;
@@ -28,12 +29,18 @@ pub(super) async fn follow(client: &Client, nodes: &watch::Sender<Nodes>) {
 }
 
 /// Keeps the Nodes in `view` up to date while the cache has a session. Ends only with the cache.
-pub(super) async fn follow_whole(client: Client, view: ObjectsView, mut wanted: watch::Receiver<WatchRequest>) {
+pub(super) async fn follow_whole(
+    client: Client,
+    view: ObjectsView,
+    taint_key: Option<String>,
+    mut wanted: watch::Receiver<WatchRequest>,
+) {
+    let observe = |node: &Raw| ObservedNode::new(node, taint_key.as_deref());
     let api = Api::all_with(client, &ApiResource::erase::<Node>(&()));
     let changed = |all: &BTreeMap<String, ObservedNode>| view.set_nodes(Some(Arc::new(all.clone())));
     while wanted.wait_for(|wanted| wanted.session != 0).await.is_ok() {
         tokio::select! {
-            () = index::follow(api.clone(), Config::default(), ObservedNode::new, changed) => {}
+            () = index::follow(api.clone(), Config::default(), observe, changed) => {}
             _ = wanted.wait_for(|wanted| wanted.session == 0) => {}
         }
         view.set_nodes(None);

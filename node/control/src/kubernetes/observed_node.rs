@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::raw::Raw;
 
-/// The key of the startup taint.
-pub(super) const TAINT: &str = "meshgate.dev/not-ready";
+/// The key of the startup taint. A configured key counts beside it, so that nodes can change from one to the other.
+const TAINT: &str = "meshgate.dev/not-ready";
 
 /// The label that takes a node out of load balancers, whatever its value. Karpenter sets it too.
 const EXCLUDED: &str = "node.kubernetes.io/exclude-from-external-load-balancers";
@@ -53,7 +53,8 @@ pub(crate) struct ObservedNode {
 }
 
 impl ObservedNode {
-    pub(super) fn new(node: &Raw) -> Self {
+    /// `taint_key` is a further key of the startup taint.
+    pub(super) fn new(node: &Raw, taint_key: Option<&str>) -> Self {
         let labels = node.value["metadata"]["labels"].as_object().into_iter().flatten();
         ObservedNode {
             labels: labels.filter_map(|(name, value)| Some((name, value.as_str()?))).collect(),
@@ -62,7 +63,7 @@ impl ObservedNode {
             external: external_addresses(node),
             is_excluded: !node.value["metadata"]["labels"][EXCLUDED].is_null(),
             is_removed: is_removed(node),
-            tainted: tainted_node(node),
+            tainted: tainted_node(node, taint_key),
         }
     }
 }
@@ -87,9 +88,10 @@ fn is_removed(node: &Raw) -> bool {
         || taints.any(|taint| REMOVAL_TAINTS.iter().any(|key| taint["key"] == *key))
 }
 
-fn tainted_node(node: &Raw) -> Option<TaintedNode> {
+fn tainted_node(node: &Raw, taint_key: Option<&str>) -> Option<TaintedNode> {
     let (metadata, all) = (&node.value["metadata"], node.value["spec"]["taints"].as_array()?);
-    let others = Vec::from_iter(all.iter().filter(|taint| taint["key"] != TAINT));
+    let is_ours = |key: &str| key == TAINT || Some(key) == taint_key;
+    let others = Vec::from_iter(all.iter().filter(|taint| !taint["key"].as_str().is_some_and(is_ours)));
     let runtime = node.value["status"]["nodeInfo"]["containerRuntimeVersion"].as_str().unwrap_or_default();
     (others.len() < all.len()).then(|| TaintedNode {
         name: metadata["name"].as_str().unwrap_or_default().to_owned(),
@@ -107,13 +109,15 @@ fn containerd_version(runtime: &str) -> Option<(u32, u32)> {
 mod tests {
     use super::*;
 
+    const CONFIGURED: &str = "startup-taint.cluster-autoscaler.kubernetes.io/meshgate";
+
     fn node(keys: &[&str], runtime: &str) -> Option<TaintedNode> {
         let node = json!({
             "metadata": {"name": "n1", "resourceVersion": "7"},
             "spec": {"taints": Value::from_iter(keys.iter().map(|key| json!({"key": key})))},
             "status": {"nodeInfo": {"containerRuntimeVersion": runtime}},
         });
-        tainted_node(&serde_json::from_value(node).unwrap())
+        tainted_node(&serde_json::from_value(node).unwrap(), Some(CONFIGURED))
     }
 
     #[test]
@@ -127,7 +131,7 @@ mod tests {
             (tainted("DeletionCandidateOfClusterAutoscaler"), false),
             (tainted("node.kubernetes.io/unschedulable"), false),
         ] {
-            let observed = ObservedNode::new(&serde_json::from_value(node.clone()).unwrap());
+            let observed = ObservedNode::new(&serde_json::from_value(node.clone()).unwrap(), None);
             assert_eq!(observed.is_excluded || observed.is_removed, expected, "{node}");
         }
     }
@@ -136,7 +140,9 @@ mod tests {
     fn only_the_startup_taint_is_removed_and_only_from_an_unchanged_node() {
         assert_eq!(node(&["gpu"], ""), None);
         let removal = json!({"metadata": {"resourceVersion": "7"}, "spec": {"taints": [{"key": "gpu"}]}});
-        assert_eq!(node(&[TAINT, "gpu"], "").unwrap().removal, removal);
+        for keys in [&[TAINT, "gpu"][..], &[CONFIGURED, "gpu"], &[TAINT, "gpu", CONFIGURED]] {
+            assert_eq!(node(keys, "").unwrap().removal, removal, "{keys:?}");
+        }
     }
 
     #[test]

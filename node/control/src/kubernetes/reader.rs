@@ -7,6 +7,8 @@ mod by_name;
 mod confirm;
 mod errors;
 mod follow;
+mod listing;
+mod requests;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -81,6 +83,8 @@ pub struct SourceOptions {
     pub accepted_policies: Vec<PolicyName>,
     /// The namespaces that are served, which must include meshgate's own. `None` stands for all.
     pub namespaces: Option<BTreeSet<String>>,
+    /// A further key of the startup taint.
+    pub startup_taint_key: Option<String>,
 }
 
 /// Like [`start_with`], without the ambient mesh. Mesh routes are handled only if `mesh` is set.
@@ -115,7 +119,7 @@ pub fn start_accepting(
     start_source(
         requests,
         watches,
-        SourceOptions { features: options, accepted_policies: accepted, namespaces: None },
+        SourceOptions { features: options, accepted_policies: accepted, ..SourceOptions::default() },
         drain,
     )
 }
@@ -127,7 +131,7 @@ pub fn start_source(
     options: SourceOptions,
     drain: Drain,
 ) -> (KubeSource, impl Future<Output = ()> + Send) {
-    let SourceOptions { features, accepted_policies, namespaces } = options;
+    let SourceOptions { features, accepted_policies, namespaces, startup_taint_key } = options;
     let scope = WatchScope::new(namespaces.as_ref(), features.ambient);
     let cache = Arc::new(Cache::new(ObjectKind::ALL, scope, features.mesh));
     let (names, nodes) = watch::channel(None);
@@ -142,7 +146,7 @@ pub fn start_source(
         next: Arc::default(),
     };
     let ranges = ranges::follow(watches.clone(), Arc::clone(&cache), Arc::clone(&source.ranges));
-    let whole_nodes = nodes::follow_whole(watches.clone(), cache.view(), cache.wanted());
+    let whole_nodes = nodes::follow_whole(watches.clone(), cache.view(), startup_taint_key, cache.wanted());
     let reading = async move {
         tokio::select! {
             () = run(cache, names, search, requests, watches, drain) => {}

@@ -10,7 +10,6 @@ use meshgate_runtime::drain::{Drain, Phase};
 use tokio::time::sleep;
 use tracing::info;
 
-use super::observed_node::TAINT;
 pub use super::observed_node::TaintedNode;
 use super::raw::Raw;
 use super::reader::explain;
@@ -52,11 +51,11 @@ pub async fn run(
 /// Returns false after a failure. A node that has changed or is gone is none.
 async fn remove_taint(api: &Api<Raw>, TaintedNode { name, removal, .. }: TaintedNode) -> bool {
     match api.patch_metadata(&name, &PatchParams::default(), &Patch::Merge(removal)).await {
-        Ok(_) => info!(node = name, "removed the taint {TAINT}"),
+        Ok(_) => info!(node = name, "removed the startup taint"),
         Err(kube::Error::Api(status)) if matches!(status.code, 404 | 409) => {}
         Err(error) => {
             meshgate_runtime::warn_throttled!(
-                "cannot remove the taint {TAINT} from node {name}; ambient.startupTaint grants the permission: {}",
+                "cannot remove the startup taint from node {name}; ambient.startupTaint grants the permission: {}",
                 explain(&error)
             );
             return false;

@@ -165,7 +165,7 @@ mod tests {
 
     #[test]
     fn a_deleted_node_is_leaving_until_it_is_created_again() {
-        let node = || ObservedNode::new(&serde_json::from_value(json!({"metadata": {"name": "n"}})).unwrap());
+        let node = || ObservedNode::new(&serde_json::from_value(json!({"metadata": {"name": "n"}})).unwrap(), None);
         let mut facts = NodeFacts::default();
         for (names, expected) in [("a b", ""), ("a", "b"), ("a c", "b"), ("a b c", "")] {
             facts.set_nodes(&names.split(' ').map(|name| (name.to_owned(), node())).collect());
