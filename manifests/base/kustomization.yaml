@@ -9,6 +9,7 @@ resources:
 - namespace.yaml
 - priority.yaml
 - quota.yaml
+- flow-schema.yaml
 - crds.yaml
 - crd-authorization.yaml
 - crd-route-policy.yaml

@@ -86,6 +86,9 @@ gateway:
 # Reconcilers watch the API server and compile the routes. One leads, and the others stand by.
 reconciler:
   replicas: 2
+  # How long a leader keeps leading after SIGTERM, while its successor reads the cluster. Raise it to the time in the log
+  # line "read everything from the API server" of a reconciler that starts alone. The pod's grace period follows.
+  drainLeadSeconds: 6
   # As a Deployment's strategy. It must be a RollingUpdate that keeps one reconciler running. By default it adds one pod,
   # and stops one early if there are several.
   updateStrategy: {}
@@ -165,6 +168,9 @@ ambient:
   # Lets reconcilers patch Nodes. Give new nodes the taint meshgate.dev/not-ready:NoSchedule, and the leader removes it
   # once the node protects new pods. All of meshgate's pods then tolerate it.
   startupTaint: false
+  # A further key that the leader removes. An autoscaler whose flags you cannot set needs one with its prefix, such as
+  # startup-taint.cluster-autoscaler.kubernetes.io/meshgate.
+  startupTaintKey: ""
   # Ranges and ports that enrolled pods reach by the pod network, unencrypted and without the gateway. For example:
   # [10.20.0.0/16, 5432, 8000-8100/udp, "10.30.0.5:6379", "[fd00:20::/64]:443"]
   excludeOutbound: []
@@ -198,7 +204,16 @@ ambient:
 lowPorts:
   enabled: false
 
-# A ServiceMonitor for the Prometheus operator, whose CRDs it needs.
+# A PodMonitor for the Prometheus operator, whose CRDs it needs.
+podMonitor:
+  enabled: false
+  interval: 15s
+  # Labels by which your Prometheus selects PodMonitors.
+  labels: {}
+  # As in a PodMonitor's endpoint, such as [{action: drop, sourceLabels: [__name__], regex: .*_bucket}].
+  metricRelabelings: []
+
+# A ServiceMonitor instead. It loses gateways above 1,000 nodes, or above 500 with the ambient mesh.
 serviceMonitor:
   enabled: false
   interval: 15s
@@ -243,6 +258,11 @@ rbac:
   # Lets the standard role `view` read meshgate's kinds, and `edit` and `admin` write RoutePolicies and
   # AuthorizationPolicies.
   aggregate: true
+
+# A FlowSchema that lets the reconcilers renew their Lease while the API server is busy with other workloads.
+flowSchema:
+  # true, false, or auto: only if rbac.create is true, because it too needs an administrator's rights.
+  create: auto
 
 # A ResourceQuota that limits nothing. Without it, GKE admits pods of a system priority class only in kube-system.
 criticalPodsQuota:

@@ -18,6 +18,7 @@ KINDS = {
     "apiextensions.k8s.io/v1": "CustomResourceDefinition*",
     "apps/v1": "DaemonSet Deployment ReplicaSet",
     "batch/v1": "Job",
+    "flowcontrol.apiserver.k8s.io/v1": "FlowSchema*",
     "networking.k8s.io/v1": "IngressClass*",
     "policy/v1": "PodDisruptionBudget",
     "rbac.authorization.k8s.io/v1": "ClusterRole* ClusterRoleBinding* Role RoleBinding",

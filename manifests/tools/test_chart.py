@@ -4,6 +4,7 @@ import difflib
 import functools
 import json
 import pathlib
+import re
 import sys
 import unittest
 from typing import Any
@@ -23,6 +24,7 @@ COMPONENTS: dict[str, dict[str, Any]] = {
     "low-ports": {"lowPorts": {"enabled": True}},
     "mesh": {"mesh": {"enabled": True}},
     "openshift": {"openshift": {"enabled": True}, "ambient": yaml.safe_load((CHART / "presets/openshift.yaml").read_text())["ambient"]},
+    "pod-monitor": {"podMonitor": {"enabled": True}},
     "pool": {"addresses": {"mode": "pool", "ranges": ["10.97.1.0/24"], "announced": True}},
     "selinux": {"selinux": {"enabled": True}},
     "service-monitor": {"serviceMonitor": {"enabled": True}},
@@ -41,7 +43,7 @@ def comparable(objects: Objects) -> str:
     for one in objects.values():
         if one["kind"] == "ConfigMap":
             one["data"] = {name: yaml.safe_load(text) for name, text in one["data"].items()}
-        if one["kind"] in ("GatewayClass", "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding"):
+        if one["kind"] in ("FlowSchema", "GatewayClass", "ValidatingAdmissionPolicy", "ValidatingAdmissionPolicyBinding"):
             one["metadata"].pop("namespace", None)  # kustomize does not know that it is cluster-scoped.
         if one["metadata"].get("annotations") == {"helm.sh/resource-policy": "keep"}:
             del one["metadata"]["annotations"]
@@ -127,6 +129,11 @@ class Upgrades(unittest.TestCase):
         file = config(objects, "gateway.yaml", GATEWAY)
         self.assertEqual((file["drainLeadSeconds"], file["drainSeconds"]), (45, 14400))
         self.assertEqual(pod(objects)["terminationGracePeriodSeconds"], 14455)
+
+    def test_the_reconcilers_grace_period_covers_their_lead(self) -> None:
+        objects = chart("--set=reconciler.drainLeadSeconds=60")
+        self.assertEqual(config(objects, "reconciler.yaml", RECONCILER)["drainLeadSeconds"], 60)
+        self.assertEqual(pod(objects, RECONCILER)["terminationGracePeriodSeconds"], 74)
 
     def test_the_reconcilers_configuration_does_not_roll_gateways(self) -> None:
         for before, after in (
@@ -241,6 +248,10 @@ class ApiAccess(unittest.TestCase):
         sources = [it for volume in spec["volumes"] for it in volume.get("projected", {}).get("sources", [])]
         self.assertEqual([it["serviceAccountToken"]["audience"] for it in sources if "serviceAccountToken" in it], ["meshgate"])
 
+    def test_the_flow_schema_follows_the_roles_unless_it_is_switched(self) -> None:
+        for settings, expected in (("rbac.create=false", False), ("rbac.create=false,flowSchema.create=true", True), ("flowSchema.create=false", False)):
+            self.assertEqual("FlowSchema/meshgate-leader-election" in chart(f"--set={settings}"), expected, settings)
+
     def test_the_helper_only_reads(self) -> None:
         objects = chart(values=COMPONENTS["ambient"])
         self.assertEqual(self.verbs(objects, pod(objects, HELPER)), {"get"})
@@ -291,6 +302,13 @@ class Ambient(unittest.TestCase):
         taint = {"key": "meshgate.dev/not-ready", "operator": "Exists", "effect": "NoSchedule"}
         for workload in (GATEWAY, HELPER, RECONCILER, HOOK):
             self.assertEqual(pod(objects, workload)["tolerations"], [*own["tolerations"], taint])
+
+    def test_a_further_key_of_the_startup_taint_is_tolerated_and_removed(self) -> None:
+        key = "startup-taint.cluster-autoscaler.kubernetes.io/meshgate"
+        objects = chart(values={"ambient": {"enabled": True, "startupTaint": True, "startupTaintKey": key}})
+        for workload in (GATEWAY, HELPER, RECONCILER, HOOK):
+            self.assertEqual([one["key"] for one in pod(objects, workload)["tolerations"][-2:]], ["meshgate.dev/not-ready", key])
+        self.assertEqual(config(objects, "reconciler.yaml", RECONCILER)["kubernetes"]["startupTaintKey"], key)
 
     def test_only_the_startup_taint_lets_anyone_change_nodes(self) -> None:
         for taint, expected in ((False, {"get", "list", "watch"}), (True, {"get", "list", "watch", "patch"})):
@@ -354,6 +372,21 @@ class Monitoring(unittest.TestCase):
         (endpoint,) = objects["ServiceMonitor/meshgate"]["spec"]["endpoints"]
         self.assertEqual([one["targetLabel"] for one in endpoint["relabelings"] if one["regex"] == "meshgate-gateway"], ["pod", "container"])
         self.assertEqual(endpoint["metricRelabelings"], rules)
+
+    def test_the_pod_monitor_keeps_one_target_of_each_peer(self) -> None:
+        rules = [{"action": "drop", "sourceLabels": ["__name__"], "regex": ".*_bucket"}]
+        monitor = {"enabled": True, "metricRelabelings": rules, "labels": {"release": "prometheus"}}
+        objects = chart(values={"podMonitor": monitor, "ports": {"metrics": 9020}, **COMPONENTS["ambient"]})
+        self.assertEqual(objects["PodMonitor/meshgate"]["metadata"]["labels"]["release"], "prometheus")
+        (endpoint,) = objects["PodMonitor/meshgate"]["spec"]["podMetricsEndpoints"]
+        self.assertEqual(endpoint["metricRelabelings"], rules)
+        addresses = [one["replacement"] for one in endpoint["relabelings"] if one.get("targetLabel") == "__address__"]
+        self.assertEqual(addresses, ["$1:9020", "[$1]:9020"])
+        (keep,) = (one["regex"] for one in endpoint["relabelings"] if one["action"] == "keep")
+        for workload in (GATEWAY, RECONCILER):
+            spec = pod(objects, workload)
+            found = [f"{one['name']};{port.get('name', '')}" for one in spec["containers"] + spec.get("initContainers", []) for port in one.get("ports", [{}])]
+            self.assertEqual(sum(bool(re.fullmatch(keep, one)) for one in found), 1, found)
 
 
 class Presets(unittest.TestCase):

@@ -159,7 +159,7 @@ NARROWER: dict[str, Schema] = {
 RESERVED = {
     "node", "roles", "number", "address", "moreAddresses", "source", "listen", "run", "state", "seeds", "ports",
     "drainLeadSeconds", "drainSeconds", "kubernetes.namespace", "kubernetes.kubeconfig", "kubernetes.trust", "kubernetes.token",
-    "kubernetes.gatewayAddresses", "kubernetes.ambient", "kubernetes.watchNamespaces", "ambient",
+    "kubernetes.gatewayAddresses", "kubernetes.ambient", "kubernetes.watchNamespaces", "kubernetes.startupTaintKey", "ambient",
 }
 
 
@@ -245,6 +245,7 @@ def gateway() -> Schema:
 def reconciler() -> Schema:
     own = {
         "replicas": {"type": "integer", "minimum": 1},
+        "drainLeadSeconds": SECONDS,
         # Kubernetes wants it below the Deployment's progress deadline.
         "minReadySeconds": integer(0, 599),
         "affinity": fields({"nodeAffinity": OBJECT, "podAffinity": OBJECT, "podAntiAffinity": OBJECT}),
@@ -276,6 +277,7 @@ def ambient() -> Schema:
         "excludeOutbound": array(EXCLUSION, maxItems=64),
         "acceptedPolicies": array(accepted_policy()),
         "startupTaint": BOOLEAN,
+        "startupTaintKey": {"type": "string", "pattern": rf"^(({_LABEL}(\.{_LABEL})*/)?[A-Za-z0-9]([-.\w]{{0,61}}[A-Za-z0-9])?)?$"},
     }
     return fields(required | optional, *required)
 
@@ -349,6 +351,8 @@ def values() -> Schema:
         "extraIngressClasses": array(fields(extra_class | {"default": BOOLEAN}, "name")),
         "keepLoadBalancers": BOOLEAN,
         "rbac": fields({"create": BOOLEAN, "aggregate": BOOLEAN}),
+        "flowSchema": fields({"create": one_of(True, False, "auto")}),
+        "podMonitor": fields(monitor),
         "criticalPodsQuota": fields({"create": BOOLEAN}),
         **monitoring(),
     }

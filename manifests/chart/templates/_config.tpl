@@ -35,16 +35,23 @@
 {{- mergeOverwrite $own (deepCopy (.Values.gateway.config | default dict)) | toYaml }}
 {{- end }}
 
+{{- define "meshgate.reconcilerLeadSeconds" -}}
+{{ int (dig "drainLeadSeconds" 6 .Values.reconciler) }}
+{{- end }}
+
 {{- define "meshgate.reconcilerConfig" -}}
 {{- $own := include "meshgate.sharedConfig" . | fromYaml }}
 {{- $_ := set $own "roles" (list "reconciler") }}
-{{- $_ = set $own "drainLeadSeconds" 6 }}
+{{- $_ = set $own "drainLeadSeconds" (int (include "meshgate.reconcilerLeadSeconds" .)) }}
 {{- $_ = set $own "drainSeconds" 4 }}
 {{- if not (deepEqual .Values.addresses (dict "mode" "service")) }}
 {{- $_ = set $own.kubernetes "gatewayAddresses" .Values.addresses }}
 {{- end }}
 {{- with include "meshgate.watchNamespaces" . | fromJsonArray }}
 {{- $_ = set $own.kubernetes "watchNamespaces" . }}
+{{- end }}
+{{- with .Values.ambient.startupTaintKey }}
+{{- $_ = set $own.kubernetes "startupTaintKey" . }}
 {{- end }}
 {{- with .Values.issuerSecret }}
 {{- $_ = set $own.kubernetes "issuerSecret" . }}

@@ -72,7 +72,9 @@ nodeSelector: {{- toYaml . | nindent 2 }}
 {{- end }}
 {{- $tolerations := .values.tolerations | default list }}
 {{- if .root.Values.ambient.startupTaint }}
-{{- $tolerations = append $tolerations (dict "key" "meshgate.dev/not-ready" "operator" "Exists" "effect" "NoSchedule") }}
+{{- range list "meshgate.dev/not-ready" .root.Values.ambient.startupTaintKey | compact | uniq }}
+{{- $tolerations = append $tolerations (dict "key" . "operator" "Exists" "effect" "NoSchedule") }}
+{{- end }}
 {{- end }}
 {{- with $tolerations }}
 tolerations: {{- toYaml . | nindent 0 }}

@@ -30,7 +30,7 @@ spec:
       {{- include "meshgate.podMetadata" (dict "root" . "name" "meshgate-reconciler" "values" .Values.reconciler "labels" $labels) | nindent 6 }}
     spec:
       serviceAccountName: meshgate-reconciler
-      terminationGracePeriodSeconds: 20
+      terminationGracePeriodSeconds: {{ add (include "meshgate.reconcilerLeadSeconds" .) 14 }}
       {{- with .Values.reconciler.dnsPolicy }}
       dnsPolicy: {{ . }}
       {{- end }}

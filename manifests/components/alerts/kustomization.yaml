@@ -1,5 +1,5 @@
 # meshgate's alerts as a PrometheusRule. Needs the Prometheus operator's CRDs.
-#   components: [components/service-monitor, components/alerts]
+#   components: [components/pod-monitor, components/alerts]
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

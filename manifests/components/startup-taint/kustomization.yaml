@@ -2,6 +2,7 @@
 # meshgate.dev/not-ready:NoSchedule, and list this component after `ambient`:
 #   components: [components/ambient, components/startup-taint]
 # If your overlay replaces the tolerations of one of these workloads, keep this one among them.
+# For another key, set kubernetes.startupTaintKey in the reconcilers' configuration, and let the reconcilers tolerate it.
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 resources:

@@ -15,6 +15,12 @@
 {{- if and .Values.ambient.startupTaint (not .Values.ambient.enabled) }}
 {{- fail "ambient.startupTaint needs ambient.enabled=true, or nothing would remove the taint from new nodes" }}
 {{- end }}
+{{- if and .Values.ambient.startupTaintKey (not .Values.ambient.startupTaint) }}
+{{- fail "ambient.startupTaintKey needs ambient.startupTaint=true, or nothing would remove the taint from new nodes" }}
+{{- end }}
+{{- if hasPrefix "node.kubernetes.io/" (.Values.ambient.startupTaintKey | default "") }}
+{{- fail "ambient.startupTaintKey names a taint that Kubernetes itself sets and removes: choose another key" }}
+{{- end }}
 {{- if and .Values.ambient.startupTaint (not .Values.ambient.cni.enabled) }}
 {{- fail "ambient.startupTaint needs ambient.cni.enabled=true, or new nodes would keep the taint" }}
 {{- end }}
