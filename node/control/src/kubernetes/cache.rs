@@ -52,7 +52,8 @@ pub(super) struct CacheState {
     /// The namespaces that all batches so far have left out.
     unread: BTreeSet<Arc<str>>,
     entries: HashMap<ObjectRef, CachedObject>,
-    changes: BTreeMap<ObjectRef, Option<Object>>,
+    /// Boxed, because on a standby this holds every object, and the nodes of a map are often half empty.
+    changes: BTreeMap<ObjectRef, Option<Box<Object>>>,
     keys: BTreeMap<ObjectRef, Option<PrivateKey>>,
     findings: BTreeMap<ObjectRef, Vec<Finding>>,
     /// Rejected objects that have no earlier valid version.
@@ -397,7 +398,7 @@ impl CacheState {
                 false => self.meshing.remove(object),
             };
             if made.is_some() || was_handed_out {
-                note_change(&mut self.changes, self.taken, object, made);
+                note_change(&mut self.changes, self.taken, object, made.map(Box::new));
             }
             if key.is_some() || had_key {
                 note_change(&mut self.keys, self.taken, object, key);

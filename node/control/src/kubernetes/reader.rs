@@ -375,6 +375,10 @@ impl Reader<'_> {
         });
         if other == Some(true) {
             let mut read = if own { own_objects::read(value, scope.is_ambient) } else { translate(value, "") };
+            if let Some(object) = read.object.as_mut().filter(|object| object.meta.object == *name) {
+                // Shares the strings with the cache.
+                object.meta.object = name.clone();
+            }
             read.findings.extend(read.object.iter().flat_map(|object| scope.findings(object)));
             let refused = read.name.is_some() && read.object.is_none();
             self.with(|state| {

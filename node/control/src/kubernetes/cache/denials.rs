@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use meshgate_api::manifests::Batch;
 use meshgate_core::intent::Severity;
-use meshgate_core::object::{Finding, Object, ObjectKind, ObjectRef};
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef};
 
 use super::{Cache, CacheState};
 use crate::kubernetes::watch_scope::Collection;
@@ -158,7 +158,7 @@ impl CacheState {
     /// of all namespaces.
     fn class_with_parameters_in(&self, namespace: &str) -> Option<&ObjectRef> {
         let is_there = |parameters: ObjectRef| {
-            let targets = self.changes.get(&parameters).into_iter().flatten().flat_map(Object::refers_to);
+            let targets = self.changes.get(&parameters).into_iter().flatten().flat_map(|object| object.refers_to());
             let mut maps = targets.filter(|target| target.kind == ObjectKind::ConfigMap);
             *parameters.namespace == *namespace || maps.any(|map| *map.namespace == *namespace)
         };

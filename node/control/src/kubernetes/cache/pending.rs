@@ -66,7 +66,7 @@ impl CacheState {
 
     /// Whether a batch would contain anything.
     pub(super) fn has_pending(&self) -> bool {
-        let changes = self.changes.iter().any(|(object, now)| !self.waits(object, now.as_ref()));
+        let changes = self.changes.iter().any(|(object, now)| !self.waits(object, now.as_deref()));
         changes || !self.keys.is_empty() || !self.refusals.is_empty() || self.stale
     }
 
@@ -105,9 +105,9 @@ impl CacheState {
     pub(super) fn take_changes(&mut self) -> Vec<(ObjectRef, Option<Object>)> {
         let mut now = std::mem::take(&mut self.changes);
         if !self.may_capture() || !self.denied.is_empty() {
-            (self.changes, now) = now.into_iter().partition(|(object, now)| self.waits(object, now.as_ref()));
+            (self.changes, now) = now.into_iter().partition(|(object, now)| self.waits(object, now.as_deref()));
         }
-        now.into_iter().collect()
+        now.into_iter().map(|(name, object)| (name, object.map(|object| *object))).collect()
     }
 }
 

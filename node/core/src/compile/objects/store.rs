@@ -12,7 +12,8 @@ type ByName<T> = BTreeMap<Arc<str>, T>;
 /// The current objects. The maps are nested so that a lookup does not allocate.
 #[derive(Debug, Default)]
 pub(crate) struct Objects {
-    kinds: BTreeMap<ObjectKind, ByName<ByName<Object>>>,
+    /// An object is boxed, because it is large and the nodes of a map are often half empty.
+    kinds: BTreeMap<ObjectKind, ByName<ByName<Box<Object>>>>,
     /// Whether routes with a Service parent are served.
     pub(crate) mesh: bool,
     /// The reverse index of references.
@@ -28,24 +29,24 @@ impl Objects {
     pub(crate) fn set(&mut self, name: &ObjectRef, object: Option<Object>) -> Option<Object> {
         let all = self.kinds.entry(name.kind).or_default().entry(Arc::clone(&name.namespace)).or_default();
         let old = match object {
-            Some(object) => all.insert(Arc::clone(&name.name), object),
+            Some(object) => all.insert(Arc::clone(&name.name), Box::new(object)),
             None => all.remove(&name.name),
         };
-        let versions = [old.as_ref(), all.get(&name.name)];
+        let versions = [old.as_deref(), all.get(&name.name).map(Box::as_ref)];
         self.referrers.change(name, versions, Object::refers_to);
         self.policy_links.change(name, versions, Object::policy_links);
-        old
+        old.map(|old| *old)
     }
 
     /// Returns all objects, sorted by kind, namespace and name, and the rejections.
     pub(crate) fn into_all(self) -> (impl Iterator<Item = Object>, BTreeMap<ObjectRef, ObjectRejection>) {
         let by_name = self.kinds.into_values().flat_map(BTreeMap::into_values);
-        (by_name.flat_map(BTreeMap::into_values), self.rejections)
+        (by_name.flat_map(BTreeMap::into_values).map(|object| *object), self.rejections)
     }
 
     /// One object.
     pub(crate) fn get(&self, kind: ObjectKind, namespace: &str, name: &str) -> Option<&Object> {
-        self.kinds.get(&kind)?.get(namespace)?.get(name)
+        self.kinds.get(&kind)?.get(namespace)?.get(name).map(Box::as_ref)
     }
 
     /// One object, by its full name.
@@ -63,7 +64,7 @@ impl Objects {
 
     /// All objects of a kind, by namespace and name.
     pub(crate) fn of(&self, kind: ObjectKind) -> impl Iterator<Item = &Object> {
-        self.kinds.get(&kind).into_iter().flat_map(BTreeMap::values).flat_map(BTreeMap::values)
+        self.kinds.get(&kind).into_iter().flat_map(BTreeMap::values).flat_map(BTreeMap::values).map(Box::as_ref)
     }
 
     /// The namespaces of all valid objects. They may repeat.
@@ -79,7 +80,7 @@ impl Objects {
 
     /// All objects of a kind in a namespace.
     pub(crate) fn in_namespace(&self, kind: ObjectKind, namespace: &str) -> impl Iterator<Item = &Object> {
-        self.kinds.get(&kind).and_then(|all| all.get(namespace)).into_iter().flat_map(BTreeMap::values)
+        self.kinds.get(&kind).and_then(|all| all.get(namespace)).into_iter().flat_map(BTreeMap::values).map(Box::as_ref)
     }
 
     /// The Gateways.
