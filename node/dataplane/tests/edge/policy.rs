@@ -10,7 +10,8 @@ use http::{HeaderValue, Method, Request};
 use http_body_util::BodyExt as _;
 use meshgate_core::snapshot::{
     AppProtocol, AuthorizationPolicy, AuthorizationRule, AuthorizationSource, AuthorizationTarget, HostPattern,
-    HttpAttributes, Key, Kind, LabelSelector, NetworkPolicy, PathRange, Resource, Rule, SnapshotId, Timeouts, Workload,
+    HttpAttributes, Key, Kind, LabelRequirement, LabelSelector, NetworkPolicy, PathRange, Resource, Rule, SnapshotId,
+    Timeouts, Workload,
 };
 use meshgate_dataplane::proxy::PodHost;
 use meshgate_http::replay::{Replay, empty};
@@ -224,6 +225,34 @@ async fn connections_and_upgraded_streams_end_when_they_are_forbidden() {
     assert!(matches!(end, Ok(0) | Err(_)), "{end:?}");
     let is_revoked = |line: &str| line.starts_with("meshgate_http_requests_total") && line.contains("\"revoked\"");
     until("the upgraded stream is counted as revoked", || mesh.metrics().lines().any(is_revoked)).await;
+    mesh.stop().await;
+}
+
+#[tokio::test]
+async fn a_connection_outlasts_changes_of_other_pods_and_ends_with_one_of_its_own() {
+    let labeled = |address: [u8; 4], app: &str| {
+        let labels = [("app", app)].into_iter().collect();
+        Some(Resource::Workload(Workload { addresses: vec![address.into()], labels, ..Workload::default() }))
+    };
+    let key = |name| Key::new(Kind::Workload, "default", name);
+    let echo = Echo::start("echo").await;
+    let (mut mesh, address) = layer4::one(Options::default(), &[("a", 1, &[echo.address])], None).await;
+    pod(&mut mesh);
+    let requirements = vec![LabelRequirement::In("app".to_owned(), vec!["closed".to_owned()])];
+    allow(&mut mesh, "closed", AuthorizationTarget::Pods(LabelSelector { requirements }), Vec::new());
+    mesh.apply().await;
+    let mut stream = TcpStream::connect(address).await.unwrap();
+    let mut name = [0; 4];
+    stream.read_exact(&mut name).await.unwrap();
+    for app in ["open", "closed"] {
+        mesh.change(key("other"), labeled([10, 0, 0, 1], app));
+        tokio::time::sleep(Duration::from_millis(1200)).await;
+        stream.write_all(b"ping").await.unwrap();
+        stream.read_exact(&mut name).await.unwrap();
+    }
+    mesh.change(key("pod"), labeled([127, 0, 0, 1], "closed"));
+    let end = tokio::time::timeout(TIMEOUT, stream.read(&mut name)).await.expect("it stays open");
+    assert!(end.is_err(), "{end:?}");
     mesh.stop().await;
 }
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use meshgate_core::snapshot::{Key, MeshMode};
-use meshgate_core::table::Table;
+use meshgate_core::table::{PodBaseline, Table};
 use meshgate_http::relay::{Interruption, Interruptions};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -31,6 +31,8 @@ pub(crate) struct Permits(Arc<Mutex<PermitSet>>);
 struct PermitSet {
     /// Identifies the policies that all entries were last checked against.
     policies: Arc<()>,
+    /// The pods at that check. It is dropped with the last entry, so that no old pods stay in memory.
+    pods: Option<PodBaseline>,
     last_id: u64,
     all: HashMap<u64, Granted>,
     /// The entries whose client certificate must be checked against the current table.
@@ -38,6 +40,21 @@ struct PermitSet {
 }
 
 impl PermitSet {
+    /// Checks the entries that the changes since the last check can affect.
+    fn check_changes(&mut self, context: &ProxyContext, view: &View) {
+        let table = &*view.table;
+        let changed = self.pods.replace(table.pod_baseline()).and_then(|it| table.pod_addresses_changed_since(&it));
+        for (id, granted) in &mut self.all {
+            if changed.as_ref().is_some_and(|addresses| granted.is_unaffected_by_pods_at(addresses)) {
+                continue;
+            }
+            granted.check(context, view);
+            granted.is_settled = granted.depends_only_on_own_pods(table);
+            // Pods have no part in the verification of a certificate.
+            self.unverified.extend((changed.is_none() && granted.stream.passed.certificate.is_some()).then_some(*id));
+        }
+    }
+
     /// Checks client certificates for up to [`VERIFICATION_TIME`], and revokes the traffic of each untrusted client.
     fn verify_certificates(&mut self, table: &Table, revocations: &RevocationCache) {
         let started = Instant::now();
@@ -67,9 +84,26 @@ struct Granted {
     /// Cancelled when the table has lost the server's pod.
     unlisted: CancellationToken,
     server_left: bool,
+    /// Whether no other pod and no endpoint can change the decision. It is false until the entry has been checked with the
+    /// whole set, because its first check may have used other pods than [`PermitSet::pods`].
+    is_settled: bool,
 }
 
 impl Granted {
+    fn is_unaffected_by_pods_at(&self, addresses: &BTreeSet<IpAddr>) -> bool {
+        self.is_settled && !addresses.contains(&self.stream.client) && !addresses.contains(&self.stream.to.ip())
+    }
+
+    /// An address without a pod is identified by EndpointSlices or by the node's own addresses, and a strict pod's plain
+    /// text also depends on what other nodes announce.
+    fn depends_only_on_own_pods(&self, table: &Table) -> bool {
+        let ActiveStream { client, to, leg, ref gateway, .. } = self.stream;
+        let is_plain = matches!(leg, Leg::Plain | Leg::OutOfPod);
+        pod_at(table, to.ip()).is_some()
+            && (!is_captured(gateway) || pod_at(table, client).is_some())
+            && !(is_plain && table.mesh_mode(client) == MeshMode::Strict)
+    }
+
     /// Revokes the traffic if it must end. Policies cannot match a pod that is gone, so their verdict is then no denial.
     fn check(&mut self, context: &ProxyContext, view: &View) {
         let table = &*view.table;
@@ -131,6 +165,7 @@ impl Permits {
             denied: CancellationToken::new(),
             unlisted: CancellationToken::new(),
             server_left: false,
+            is_settled: false,
         };
         // Policies may have changed since the first check, and `Permits::revoke_denied` would have missed this entry.
         granted.check(context, &View::new(context.table.load_full()));
@@ -150,10 +185,7 @@ impl Permits {
         let table = context.table.load();
         if !Arc::ptr_eq(&open.policies, table.judges_by()) {
             open.policies = Arc::clone(table.judges_by());
-            let view = View::new(Arc::clone(&table));
-            open.all.values_mut().for_each(|granted| granted.check(context, &view));
-            let certified = open.all.iter().filter(|(_, granted)| granted.stream.passed.certificate.is_some());
-            open.unverified = certified.map(|(id, _)| *id).collect();
+            open.check_changes(context, &View::new(Arc::clone(&table)));
         }
         open.verify_certificates(&table, &context.policies.authentication.revocations);
     }
@@ -210,5 +242,8 @@ impl Drop for Permit {
         let mut open = self.permits.0.lock();
         open.all.remove(&self.id);
         open.unverified.remove(&self.id);
+        if open.all.is_empty() {
+            open.pods = None;
+        }
     }
 }
