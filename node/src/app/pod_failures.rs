@@ -52,8 +52,11 @@ pub(super) async fn record(leader: LeaderHandle, followers: Followers, table: Ar
         }
         if leader.term().is_some() {
             let pods = table.load().population();
-            let enrolled = pods.iter().filter(|(_, pod)| pod.mesh.mode.is_enrolled());
-            let found = findings(&followers.snapshot(), enrolled.map(|(key, pod)| (key, pod.node.as_str())));
+            let followers = followers.snapshot();
+            let reporting = followers.iter().filter(|(_, follower)| !follower.ack.bind_errors.is_empty());
+            let enrolled = reporting.flat_map(|(node, _)| pods.on(&node.0));
+            let enrolled = enrolled.filter(|(_, pod)| pod.mesh.mode.is_enrolled());
+            let found = findings(&followers, enrolled.map(|(key, pod)| (key, pod.node.as_str())));
             leader.book().set_capture_findings(found);
         }
     }

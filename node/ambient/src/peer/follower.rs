@@ -21,7 +21,8 @@ use super::{desired, starting};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// The least time between two states.
 const STATE_INTERVAL: Duration = Duration::from_millis(20);
-/// Deriving a state visits every pod of the cluster. The pause after it is at least this many times as long.
+/// Deriving a state may visit every namespace, node and exposed Service. The pause after it is at least this many times
+/// as long.
 const PAUSE_FACTOR: u32 = 10;
 
 /// The task that keeps the helper and [`CapturedPods`] in step with the table.
@@ -93,15 +94,17 @@ impl Follower {
                 let (started, table) = (Instant::now(), deps.table.load_full());
                 // The table is empty until a snapshot has arrived.
                 let known = table.head() != SnapshotId::default();
-                of_table =
-                    known.then(|| Arc::new(desired::state(&table, &deps.node, &deps.node_addresses, &self.exclusions)));
+                of_table = known.then(|| {
+                    let local = desired::local_state(&table, &deps.node, &deps.node_addresses, &self.exclusions);
+                    desired::Desired::new(table, local, of_table.take())
+                });
                 (outdated, next_state) = (false, Instant::now() + STATE_INTERVAL.max(started.elapsed() * PAUSE_FACTOR));
             }
             let helper = self.channels.helper.borrow_and_update().clone();
             if let Helper::Reported(now) = &helper {
                 report = Arc::clone(now);
             }
-            let state = of_table.clone().map(|state| starting::with_starting_pods(state, &report));
+            let state = of_table.as_ref().map(|it| starting::with_starting_pods(Arc::clone(&it.state), &report));
             let changed = *self.channels.state.borrow() != state;
             if beat_due || changed {
                 self.channels.accepting.send_replace(match state {
