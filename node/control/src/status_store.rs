@@ -9,7 +9,7 @@ use std::time::{Instant, SystemTime};
 
 use meshgate_core::intent::Severity;
 use meshgate_core::object::{Finding, ObjectKind, ObjectRef, ObjectStatus};
-use meshgate_core::snapshot::{Key, Kind, SnapshotId};
+use meshgate_core::snapshot::{Key, Kind, Root, SnapshotId};
 use parking_lot::RwLock;
 use tokio::sync::watch;
 
@@ -82,12 +82,20 @@ struct Contents {
     /// Whether the last pass failed to publish, so that no head reflects it.
     unpublished: bool,
     changed: HashMap<Key, ChangeStamp>,
+    /// The latest change of any deleted pod or EndpointSlice. It stands for them all, because their names do not return.
+    deleted_endpoints: Option<ChangeStamp>,
     changed_last: Option<ChangeStamp>,
     /// Oldest first.
     publications: VecDeque<Publication>,
 }
 
 impl Contents {
+    /// The last change of a resource, or a later one.
+    fn last_change(&self, key: &Key) -> Option<ChangeStamp> {
+        let of_deleted = self.deleted_endpoints.filter(|_| key.kind.root() == Root::Endpoints);
+        self.changed.get(key).copied().or(of_deleted)
+    }
+
     /// The findings that are not indexed by object. There are usually few.
     fn others(&self) -> impl Iterator<Item = &Finding> {
         self.source
@@ -227,6 +235,11 @@ impl StatusStore {
         }
         for key in entry.keys.into_iter().filter(|key| key.kind != Kind::TlsHost) {
             pages.changed.insert(key, changed);
+        }
+        for key in entry.gone.iter().filter_map(key_of).filter(|key| key.kind.root() == Root::Endpoints) {
+            if pages.changed.remove(&key).is_some() {
+                pages.deleted_endpoints = Some(changed);
+            }
         }
         let mut new = Vec::new();
         let before = std::mem::replace(&mut pages.source_error, entry.unpublished.as_deref().map(unpublished));
@@ -399,7 +412,7 @@ impl StatusReader {
 
     /// The last change of a resource; `None` while publishing fails.
     pub fn published(&self, key: &Key) -> Option<ChangeStamp> {
-        self.read(|pages| pages.changed.get(key).copied().or(pages.begun).filter(|_| !pages.unpublished))
+        self.read(|pages| pages.last_change(key).or(pages.begun).filter(|_| !pages.unpublished))
     }
 
     /// Why the latest version of a resource is not published.
@@ -415,7 +428,7 @@ impl StatusReader {
     pub fn last_change_of(&self, object: &ObjectRef) -> Option<ChangeStamp> {
         self.read(|pages| {
             let key = key_of(object);
-            key.and_then(|key| pages.changed.get(&key).copied()).or(pages.begun)
+            key.and_then(|key| pages.last_change(&key)).or(pages.begun)
         })
     }
 
@@ -457,7 +470,29 @@ pub fn object_of(key: &Key) -> Option<ObjectRef> {
 
 #[cfg(test)]
 mod tests {
-    use super::StatusStore;
+    use super::*;
+
+    #[test]
+    fn a_deleted_pod_is_forgotten_but_its_deletion_can_be_awaited() {
+        let store = StatusStore::default();
+        let pod = ObjectRef::new(ObjectKind::Pod, "shop", "cart-1");
+        for (rev, gone) in [(1, Vec::new()), (2, vec![pod.clone()])] {
+            store.record_pass(PassResult {
+                head: SnapshotId { epoch: 1, rev },
+                read_at: Instant::now(),
+                unpublished: None,
+                keys: Vec::from_iter(key_of(&pod)),
+                appeared: Vec::new(),
+                gone,
+                compiled: Vec::new(),
+                source: Arc::default(),
+                refused: Vec::new(),
+                statuses: Vec::new(),
+            });
+        }
+        assert!(store.contents.read().changed.is_empty());
+        assert_eq!(store.reader().last_change_of(&pod).unwrap().head.rev, 2);
+    }
 
     #[test]
     fn a_new_term_is_unchecked_unless_its_source_is_unreadable() {
