@@ -37,7 +37,7 @@ NOT_FROM_FILES = {
     "MG0511": "a CA rotation must stall",
 }
 # Files can cause these, but not in the time of this test.
-TOO_LARGE = {"MG0505": "needs 100,000 resources or 128 MiB in one namespace"}
+TOO_LARGE = {"MG0505": "needs 200,000 resources or 128 MiB in one namespace"}
 
 
 def healthy() -> list[Object]:

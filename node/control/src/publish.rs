@@ -10,7 +10,7 @@ use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::{Key, SnapshotHeader, SnapshotId};
 use meshgate_wire::{Commit, HeaderSigner, LeafChange, LeafError, Snapshot, encode_resource, generation, sign};
 
-use crate::quota::{MESH, OverQuotaChanges, admit};
+use crate::quota::{MESH, OverQuotaChanges, Usage, admit};
 use crate::status_store::object_of;
 
 /// Code of the finding about a resource that is too large.
@@ -31,6 +31,7 @@ pub(crate) struct Publisher<'a> {
     head: SnapshotId,
     next: SnapshotId,
     snapshot: Snapshot,
+    usage: Usage,
     refused: BTreeMap<Key, LeafError>,
     waiting: OverQuotaChanges,
 }
@@ -45,7 +46,8 @@ impl<'a> Publisher<'a> {
     ) -> Self {
         let (head, snapshot) = held;
         let (refused, waiting) = Default::default();
-        Publisher { mesh_id: mesh_id.to_owned(), signer, head, next, snapshot, refused, waiting }
+        let usage = Usage::of(&snapshot);
+        Publisher { mesh_id: mesh_id.to_owned(), signer, head, next, snapshot, usage, refused, waiting }
     }
 
     /// Findings about resources that are too large to replicate or exceed a quota. Their previous versions stay in use.
@@ -95,7 +97,7 @@ impl<'a> Publisher<'a> {
             changes.extend(self.change(key.clone(), resource.as_mut()));
         }
         changes.extend(self.waiting.values().map(|(change, _)| change.clone()));
-        self.waiting = admit(&self.snapshot, &mut changes, MESH);
+        self.waiting = admit(&self.snapshot, &self.usage, &mut changes, MESH);
         if changes.is_empty() && !force {
             return Ok(None);
         }
@@ -105,6 +107,7 @@ impl<'a> Publisher<'a> {
         let head = SnapshotHeader { mesh_id: self.mesh_id.clone(), id: self.next, routes_root, endpoints_root };
         let signed = sign(&head, self.signer).map_err(|error| error.to_string())?;
         let commit = Commit { head: signed, base: self.head, changes };
+        self.usage.record(&self.snapshot, &commit.changes);
         self.snapshot = snapshot;
         self.head = self.next;
         self.next.rev = self.next.rev.saturating_add(1);

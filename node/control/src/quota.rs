@@ -63,8 +63,52 @@ pub(super) enum QuotaExceeded {
 /// The changes that are over quota, with the reason.
 pub(super) type OverQuotaChanges = BTreeMap<Key, (LeafChange, QuotaExceeded)>;
 
+/// The size of each namespace's published resources.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(super) struct Usage(HashMap<Arc<str>, Size>);
+
+impl Usage {
+    /// Counts a whole snapshot.
+    pub(super) fn of(published: &Snapshot) -> Usage {
+        let mut usage = Usage::default();
+        published.iter().for_each(|(key, leaf)| usage.replace(key, None, Some(leaf_bytes(key, &leaf.value))));
+        usage
+    }
+
+    /// Counts changes with distinct keys that are published on top of `published`.
+    pub(super) fn record(&mut self, published: &Snapshot, changes: &[LeafChange]) {
+        for change in changes {
+            self.replace(&change.key, bytes_in(published, &change.key), bytes_after(change));
+        }
+    }
+
+    fn replace(&mut self, key: &Key, before: Option<usize>, after: Option<usize>) {
+        match self.get(&key.namespace).with(before, after) {
+            Size { resources: 0, .. } => self.0.remove(&key.namespace),
+            size => self.0.insert(Arc::clone(&key.namespace), size),
+        };
+    }
+
+    fn get(&self, namespace: &str) -> Size {
+        self.0.get(namespace).copied().unwrap_or_default()
+    }
+}
+
+fn bytes_in(published: &Snapshot, key: &Key) -> Option<usize> {
+    published.get(key).map(|leaf| leaf_bytes(key, &leaf.value))
+}
+
+fn bytes_after(change: &LeafChange) -> Option<usize> {
+    change.value.as_ref().map(|_| change.bytes())
+}
+
 /// Keeps in `changes` those that fit on top of `published`, and returns the rest. Their keys must be distinct.
-pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: Size) -> OverQuotaChanges {
+pub(super) fn admit(
+    published: &Snapshot,
+    usage: &Usage,
+    changes: &mut Vec<LeafChange>,
+    mesh: Size,
+) -> OverQuotaChanges {
     let added: usize = changes.iter().map(LeafChange::bytes).sum();
     let at_most = Size { resources: published.len() + changes.len(), bytes: published.bytes() + added };
     let mut waiting = OverQuotaChanges::new();
@@ -74,19 +118,14 @@ pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: S
     }
     let mut all = Size { resources: published.len(), bytes: published.bytes() };
     let mut namespaces: HashMap<Arc<str>, Size> = HashMap::new();
-    for (key, leaf) in published.iter() {
-        let of = namespaces.entry(Arc::clone(&key.namespace)).or_default();
-        *of = of.with(None, Some(leaf_bytes(key, &leaf.value)));
-    }
-    let before = |key: &Key| published.get(key).map(|leaf| leaf_bytes(key, &leaf.value));
     // Apply changes that free space first, then the others by priority.
     changes.sort_by_cached_key(|change| {
-        let (before, after) = (before(&change.key), change.value.as_ref().map(|_| change.bytes()));
+        let (before, after) = (bytes_in(published, &change.key), bytes_after(change));
         (after > before, QuotaClass::of(&change.key, before), change.key.clone())
     });
     changes.retain(|change| {
-        let (before, after) = (before(&change.key), change.value.as_ref().map(|_| change.bytes()));
-        let of = namespaces.entry(Arc::clone(&change.key.namespace)).or_default();
+        let (before, after) = (bytes_in(published, &change.key), bytes_after(change));
+        let of = namespaces.entry(Arc::clone(&change.key.namespace)).or_insert_with_key(|name| usage.get(name));
         let (next, next_of) = (all.with(before, after), of.with(before, after));
         let limit = |size: Size| size.limit(QuotaClass::of(&change.key, before));
         let grows = after > before;
@@ -103,6 +142,8 @@ pub(super) fn admit(published: &Snapshot, changes: &mut Vec<LeafChange>, mesh: S
         (all, *of) = (next, next_of);
         true
     });
+    // A follower compares whole snapshots if the changes are not sorted.
+    changes.sort_unstable_by(|a, b| a.key.cmp(&b.key));
     waiting
 }
 
@@ -154,8 +195,12 @@ mod tests {
 
     /// Publishes the changes that fit.
     fn publish(published: &mut Snapshot, mut changes: Vec<LeafChange>) -> OverQuotaChanges {
-        let waiting = admit(published, &mut changes, SMALL);
+        let mut usage = Usage::of(published);
+        let waiting = admit(published, &usage, &mut changes, SMALL);
+        assert!(waiting.is_empty() || changes.is_sorted_by_key(|change| &change.key));
+        usage.record(published, &changes);
         *published = published.apply(&changes);
+        assert_eq!(usage, Usage::of(published), "the running totals equal a new count");
         waiting
     }
 
@@ -191,6 +236,26 @@ mod tests {
         let pods = (0..5).map(|name| change(Kind::Workload, "a", name, 10)).collect();
         assert_eq!(publish(&mut published, pods).len(), 3);
         assert!(publish(&mut published, vec![change(Kind::NetworkPolicy, "d", 0, 10)]).is_empty());
+    }
+
+    #[test]
+    fn a_namespace_without_resources_is_forgotten() {
+        let mut published = Snapshot::default();
+        publish(&mut published, [routes("gone", 0..2), routes("shop", 0..1)].concat());
+        let removals = routes("gone", 0..2).into_iter().map(|change| LeafChange { value: None, ..change });
+        publish(&mut published, removals.collect());
+        assert_eq!(Usage::of(&published).0.len(), 1);
+    }
+
+    #[test]
+    fn the_largest_cluster_of_kubernetes_fits_even_in_one_namespace() {
+        // Each with its size in bytes: pods, Services, their slices in two IP families, and as many routes.
+        let namespaced = [(150_000, 500), (5_000, 300), (10_000, 3_000), (5_000, 1_000)];
+        let size = Size {
+            resources: namespaced.iter().map(|(count, _)| count).sum(),
+            bytes: namespaced.iter().map(|(count, bytes)| count * bytes).sum(),
+        };
+        assert!(MESH.share().limit(QuotaClass::New).fits(size), "{size:?}");
     }
 
     #[test]

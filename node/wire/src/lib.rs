@@ -36,8 +36,8 @@ pub const MAX_VALUE_BYTES: usize = 3 * 512 * 1024;
 /// The maximum size of a key: namespace and name together.
 pub const MAX_KEY_BYTES: usize = 1024;
 
-/// The maximum number of resources in a snapshot.
-pub const MAX_LEAVES: usize = 200_000;
+/// The maximum number of resources in a snapshot. Peers up to 0.3.0 refuse more than 200,000.
+pub const MAX_LEAVES: usize = 400_000;
 
 /// The maximum size of a snapshot's keys and values, in bytes.
 pub const MAX_SNAPSHOT_BYTES: usize = 256 * 1024 * 1024;
