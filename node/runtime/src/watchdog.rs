@@ -1,6 +1,6 @@
 //! Exits the process when one of its runtimes stalls. Restarting from the state on disk is faster than any diagnosis.
 //!
-//! Every runtime sends heartbeats from one of its tasks, and one thread checks them all at a fixed interval. The
+//! One thread asks every runtime for a heartbeat, which one of its tasks sends, so an idle runtime needs no timer. The
 //! watchdog counts missed heartbeats, not elapsed time, so it does not kill a process that resumes after SIGSTOP or a
 //! paused VM. A thread that waits for a busy node gets more time, because a new process would wait too.
 
@@ -12,12 +12,14 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::Interval;
+use tokio::sync::Notify;
 
 use thread::ThreadStatus;
 
-/// Interval between a runtime's heartbeats, and between the watchdog's checks.
+/// Interval between the watchdog's checks while a heartbeat is missing.
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// While no heartbeat is missing, one check stands for this many.
+const CALM_CHECKS: u32 = 4;
 /// Consecutive checks without a heartbeat after which a runtime counts as stalled: 5 s.
 const STALLED_CHECKS: u32 = 20;
 /// The same while its thread waits for a CPU or for the kernel: 30 s.
@@ -57,6 +59,7 @@ pub struct LivenessCheck(Vec<(Arc<Runtime>, u64)>);
 struct Runtime {
     name: String,
     beats: AtomicU64,
+    asked: Notify,
     /// The thread of its last heartbeat.
     thread: AtomicI32,
     ended: AtomicBool,
@@ -77,6 +80,7 @@ impl Watchdog {
         let runtime = Arc::new(Runtime {
             name: name.to_owned(),
             beats: AtomicU64::new(0),
+            asked: Notify::new(),
             thread: AtomicI32::new(0),
             ended: AtomicBool::new(false),
             #[cfg(debug_assertions)]
@@ -88,7 +92,7 @@ impl Watchdog {
 }
 
 impl Heartbeat {
-    /// Sends a heartbeat. Call it at least every [`CHECK_INTERVAL`].
+    /// Sends a heartbeat. Call it whenever [`Heartbeat::asked`] returns, or at least every [`CHECK_INTERVAL`].
     pub fn beat(&self) {
         self.0.thread.store(thread::current(), Ordering::Relaxed);
         let beats = self.0.beats.fetch_add(1, Ordering::Relaxed);
@@ -100,11 +104,16 @@ impl Heartbeat {
         let _ = beats;
     }
 
-    /// Sends heartbeats for as long as it is polled. `ticks` must have the period [`CHECK_INTERVAL`].
-    pub async fn keep(self, mut ticks: Interval) -> Infallible {
+    /// Waits until a heartbeat is wanted.
+    pub async fn asked(&self) {
+        self.0.asked.notified().await;
+    }
+
+    /// Sends each wanted heartbeat, for as long as it is polled.
+    pub async fn respond(self) -> Infallible {
         loop {
             self.beat();
-            ticks.tick().await;
+            self.asked().await;
         }
     }
 }
@@ -115,13 +124,14 @@ impl LivenessCheck {
         self.0.push((Arc::clone(&pulse.0), 0));
     }
 
-    /// Returns whether every runtime has sent a heartbeat since the last call. Leave at least twice [`CHECK_INTERVAL`] between
-    /// calls.
+    /// Returns whether every runtime has sent a heartbeat since the last call, and asks for the next one. Leave at least
+    /// twice [`CHECK_INTERVAL`] between calls.
     pub fn ran(&mut self) -> bool {
         let mut all = true;
         for (runtime, seen) in &mut self.0 {
             let beats = runtime.beats.load(Ordering::Relaxed);
             all &= std::mem::replace(seen, beats) != beats && !runtime.ended.load(Ordering::Relaxed);
+            runtime.asked.notify_one();
         }
         all
     }
@@ -136,11 +146,12 @@ impl Drop for Heartbeat {
 impl Watch {
     /// Checks until every [`Watchdog`] is dropped. Exits the process if a runtime stalls.
     pub fn run(self) {
-        let mut seen = Vec::new();
+        let mut seen: Vec<RuntimeRecord> = Vec::new();
         loop {
-            std::thread::sleep(CHECK_INTERVAL);
+            let checks = if seen.iter().all(|record| record.without == 0) { CALM_CHECKS } else { 1 };
+            std::thread::sleep(CHECK_INTERVAL * checks);
             let Some(runtimes) = self.0.upgrade() else { return };
-            if let Some(stalled) = check(&runtimes, &mut seen, &ThreadStatus::read) {
+            if let Some(stalled) = check(&runtimes, &mut seen, checks, &ThreadStatus::read) {
                 exit_stalled(&stalled);
             }
         }
@@ -162,15 +173,17 @@ impl RuntimeRecord {
         RuntimeRecord { runtime, beats: 0, without: 0, cpu_time_before: None }
     }
 
-    /// Counts a check. Describes the stall, if there is one.
-    fn check(&mut self, read_thread: ReadThread<'_>) -> Option<String> {
+    /// Counts a number of checks, and asks for the next heartbeat. Describes the stall, if there is one.
+    fn check(&mut self, checks: u32, read_thread: ReadThread<'_>) -> Option<String> {
         let beats = self.runtime.beats.load(Ordering::Relaxed);
+        self.runtime.asked.notify_one();
         if std::mem::replace(&mut self.beats, beats) != beats {
             self.without = 0;
             self.cpu_time_before = None;
             return None;
         }
-        self.without += 1;
+        // The last heartbeat came at the beginning of the pause before the one that has just ended.
+        self.without += if self.without == 0 { 2 * checks - 1 } else { checks };
         let mut limit = STALLED_CHECKS;
         let mut detail = String::new();
         if let Some(thread) = read_thread(self.runtime.thread.load(Ordering::Relaxed)) {
@@ -188,11 +201,16 @@ impl RuntimeRecord {
 type ReadThread<'a> = &'a dyn Fn(i32) -> Option<ThreadStatus>;
 
 /// Checks all runtimes once. Describes one that has stalled.
-fn check(runtimes: &Runtimes, seen: &mut Vec<RuntimeRecord>, read_thread: ReadThread<'_>) -> Option<String> {
+fn check(
+    runtimes: &Runtimes,
+    seen: &mut Vec<RuntimeRecord>,
+    checks: u32,
+    read_thread: ReadThread<'_>,
+) -> Option<String> {
     let new = std::mem::take(&mut *runtimes.lock());
     seen.extend(new.into_iter().map(RuntimeRecord::new));
     seen.retain(|seen| !seen.runtime.ended.load(Ordering::Relaxed));
-    seen.iter_mut().find_map(|seen| seen.check(read_thread))
+    seen.iter_mut().find_map(|seen| seen.check(checks, read_thread))
 }
 
 /// Logs the stall and exits, without anything that could hang: no destructors and no core dump.
@@ -206,6 +224,8 @@ fn exit_stalled(stall: &str) -> ! {
 
 #[cfg(test)]
 mod tests {
+    use futures_util::FutureExt as _;
+
     use super::*;
 
     #[test]
@@ -218,11 +238,11 @@ mod tests {
             stalls.beat();
             for _ in 0..STALLED_CHECKS {
                 well.beat();
-                assert_eq!(check(&watchdog.0, &mut seen, &|_| None), None);
+                assert_eq!(check(&watchdog.0, &mut seen, 1, &|_| None), None);
             }
         }
         well.beat();
-        assert_eq!(check(&watchdog.0, &mut seen, &|_| None).as_deref(), Some("runtime stalls has stalled for 5 s"));
+        assert_eq!(check(&watchdog.0, &mut seen, 1, &|_| None).as_deref(), Some("runtime stalls has stalled for 5 s"));
     }
 
     #[test]
@@ -230,7 +250,7 @@ mod tests {
         let checks = |state, millis_each| {
             let mut record = RuntimeRecord::new(Arc::clone(&Watchdog::default().watch("tunnel").0));
             let status = |count| ThreadStatus { state, cpu_time: Duration::from_millis(millis_each) * count };
-            (1..1000).find(|count| record.check(&|_| Some(status(*count))).is_some()).unwrap()
+            (1..1000).find(|count| record.check(1, &|_| Some(status(*count))).is_some()).unwrap()
         };
         assert_eq!([checks('S', 0), checks('R', 250)], [STALLED_CHECKS; 2], "a deadlock and an endless loop");
         assert_eq!([checks('R', 5), checks('D', 0)], [STARVED_CHECKS; 2]);
@@ -255,13 +275,31 @@ mod tests {
     }
 
     #[test]
+    fn a_runtime_sends_a_heartbeat_only_when_it_is_asked() {
+        let watchdog = Watchdog::default();
+        let (pulse, mut vitals) = (watchdog.watch("idle"), LivenessCheck::default());
+        vitals.add(&pulse);
+        let runtime = Arc::clone(&pulse.0);
+        let mut responding = std::pin::pin!(pulse.respond());
+        let mut beats = || {
+            assert!(responding.as_mut().now_or_never().is_none());
+            runtime.beats.load(Ordering::Relaxed)
+        };
+        assert_eq!([beats(), beats()], [1, 1]);
+        assert_eq!(check(&watchdog.0, &mut Vec::new(), CALM_CHECKS, &|_| None), None);
+        assert_eq!([beats(), beats()], [2, 2]);
+        assert!(vitals.ran());
+        assert_eq!([beats(), beats()], [3, 3]);
+    }
+
+    #[test]
     fn what_has_ended_is_not_watched() {
         let watchdog = Watchdog::default();
         let (pulse, mut seen) = (watchdog.watch("ends"), Vec::new());
-        assert_eq!(check(&watchdog.0, &mut seen, &|_| None), None);
+        assert_eq!(check(&watchdog.0, &mut seen, 1, &|_| None), None);
         drop(pulse);
         for _ in 0..=STALLED_CHECKS {
-            assert_eq!(check(&watchdog.0, &mut seen, &|_| None), None);
+            assert_eq!(check(&watchdog.0, &mut seen, 1, &|_| None), None);
         }
         assert!(seen.is_empty());
     }

@@ -18,6 +18,7 @@ use meshgate_identity::join::{self, JoinError, JoinService, MAX_SEEDS, Reviewer}
 use meshgate_identity::{JoinTls, MeshCa, NodeName, TrustFile, pem};
 use meshgate_replica::gossip::{GossipHandle, Members};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::timer;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tracing::{debug, warn};
@@ -177,9 +178,10 @@ pub(super) async fn discover_peers(
     drain: Drain,
 ) -> anyhow::Result<()> {
     let members = cluster.members();
+    let mut searches = timer::every(FIND_EVERY);
     loop {
         tokio::select! {
-            () = tokio::time::sleep(FIND_EVERY) => {}
+            _ = searches.tick() => {}
             () = drain.reached(Phase::Draining) => return Ok(()),
         }
         let alone = !members.borrow().alive().any(|member| member.facts.node != own);

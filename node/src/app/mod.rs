@@ -39,8 +39,7 @@ use meshgate_config::{Config, Role};
 use meshgate_core::snapshot::OutboundExclusion;
 use meshgate_runtime::drain::{self, Drain, Phase};
 use meshgate_runtime::memory::MemoryWatch;
-use meshgate_runtime::timer;
-use meshgate_runtime::watchdog::{CHECK_INTERVAL, Watchdog};
+use meshgate_runtime::watchdog::Watchdog;
 use tokio::task::JoinSet;
 use tracing::{error, info};
 
@@ -141,7 +140,7 @@ impl Tasks {
         let pulse = self.watchdog.watch("control");
         self.spawn_ok("heartbeat", async move {
             tokio::select! {
-                never = pulse.keep(timer::every(CHECK_INTERVAL)) => match never {},
+                never = pulse.respond() => match never {},
                 () = drain.reached(Phase::Cut) => {}
             }
         });

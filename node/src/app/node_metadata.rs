@@ -19,11 +19,11 @@ use crate::admin::{Readiness, short_root};
 
 /// Interval for checking whether all certificates come from the current CA.
 const SETTLED: Duration = Duration::from_secs(1);
-/// Poll interval for state that changes without a notification, such as certificates. A new head, a change of
-/// leadership and a drain trigger an update at once.
-const POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// The poll interval until this peer is ready.
-const STARTUP_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Poll interval for certificates, which change without a notification. A new head, a change of leadership, a report of
+/// the helper and a drain trigger an update at once.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The poll interval while this peer starts or drains.
+const UNREADY_POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long before the end of its lead a peer announces that it closes its listeners. It is at most half of the lead.
 const CLOSING_NOTICE: Duration = Duration::from_secs(3);
 
@@ -76,6 +76,7 @@ impl MetadataPublisher {
         let mut told: Option<(NodeMetadata, Instant)> = None;
         let mut settled_at: Option<Instant> = None;
         let mut draining_since: Option<Instant> = None;
+        let mut pods = self.pods.changes();
         loop {
             // During a CA rotation, this verifies one signature for each certificate.
             if settled_at.is_none_or(|at| at.elapsed() >= SETTLED) {
@@ -83,7 +84,7 @@ impl MetadataPublisher {
                 settled_at = Some(Instant::now());
             }
             let mut facts = self.now();
-            let mut look = if facts.ready { POLL_INTERVAL } else { STARTUP_POLL_INTERVAL };
+            let mut look = if facts.ready { POLL_INTERVAL } else { UNREADY_POLL_INTERVAL };
             let pause = self.cluster.head_pause(facts.leader.is_some() || !facts.roles.gateway);
             if let Some((last, at)) = told.as_ref().filter(|(last, at)| last.head != facts.head && at.elapsed() < pause)
             {
@@ -100,6 +101,7 @@ impl MetadataPublisher {
             tokio::select! {
                 // After a failure of the replica, the drain must still be announced.
                 Ok(()) = self.applied.changed() => {}
+                Ok(()) = pods.changed() => {}
                 Some(()) = leadership_changed(&mut self.leader) => {}
                 () = tokio::time::sleep(look) => {}
                 () = self.drain.reached(Phase::Lead), if !draining => {}

@@ -12,6 +12,7 @@ use meshgate_identity::join::{self, JoinError};
 use meshgate_identity::{InstanceId, NodeCredentials, NodeIdentity, NodeKey, NodeName, Trust, TrustFile};
 use meshgate_replica::gossip::Members;
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::timer;
 use parking_lot::{Mutex, MutexGuard};
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
@@ -154,10 +155,11 @@ impl RenewalAlarm {
 
     /// Clears the alarm when it is due. Runs until [`Phase::Cut`].
     pub(super) async fn watch(self, drain: Drain) {
+        let mut checks = timer::every(CHECK);
         loop {
             tokio::select! {
                 () = drain.reached(Phase::Cut) => return,
-                () = tokio::time::sleep(CHECK) => self.clear_if_due(Instant::now()),
+                _ = checks.tick() => self.clear_if_due(Instant::now()),
             }
         }
     }
@@ -207,6 +209,7 @@ impl Renewal {
         drain: Drain,
     ) {
         let (mut not_before, mut failing) = (Instant::now(), false);
+        let mut checks = timer::every(CHECK);
         loop {
             self.follow_trust();
             self.rejoin_if_removed(&members).await;
@@ -234,7 +237,7 @@ impl Renewal {
             }
             tokio::select! {
                 () = drain.reached(Phase::Cut) => return,
-                () = tokio::time::sleep(CHECK) => {}
+                _ = checks.tick() => {}
             }
         }
     }

@@ -22,8 +22,6 @@ use meshgate_replica::replicate::{self, Applied, BoxedIo, ForwardError, ForwardH
 use meshgate_runtime::conn_limit::ConnectionLimiter;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
-use meshgate_runtime::timer;
-use meshgate_runtime::watchdog::CHECK_INTERVAL;
 use meshgate_tunnel::{InboundConnector, TunnelRunner};
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -327,7 +325,7 @@ fn with_runtime(
         let result = runtime.block_on(async {
             tokio::select! {
                 result = future() => result,
-                never = pulse.keep(timer::every(CHECK_INTERVAL)) => match never {},
+                never = pulse.respond() => match never {},
             }
         });
         if let Err(error) = &result {

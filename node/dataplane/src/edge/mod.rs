@@ -48,8 +48,7 @@ use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::Drain;
 use meshgate_runtime::shares::Shares;
-use meshgate_runtime::timer;
-use meshgate_runtime::watchdog::{CHECK_INTERVAL, Heartbeat, LivenessCheck, Watchdog};
+use meshgate_runtime::watchdog::{Heartbeat, LivenessCheck, Watchdog};
 use meshgate_tunnel::TunnelWorker;
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -174,7 +173,7 @@ fn start_acceptor(
         runtime.block_on(async {
             tokio::select! {
                 () = listeners.run(changed) => {}
-                never = pulse.keep(timer::every(CHECK_INTERVAL)) => match never {},
+                never = pulse.respond() => match never {},
             }
         });
         drop(runtime);

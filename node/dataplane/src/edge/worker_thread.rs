@@ -5,10 +5,11 @@ use std::io;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::migration::Arrival;
-use meshgate_runtime::watchdog::{CHECK_INTERVAL, Heartbeat, LivenessCheck};
+use meshgate_runtime::watchdog::{Heartbeat, LivenessCheck};
 use meshgate_tunnel::TunnelWorker;
 use tokio::sync::{Semaphore, mpsc};
 use tokio::task::JoinSet;
@@ -30,6 +31,12 @@ const QUEUE: usize = 1024;
 
 /// Maximum concurrent TLS handshakes on a worker.
 const HANDSHAKES: usize = 256;
+
+/// The pause between ticks while the table keeps changing, or certificates wait to be verified again.
+const BUSY_PAUSE: Duration = Duration::from_millis(250);
+
+/// The longest pause between ticks. The watchdog asks for a heartbeat more often, so it seldom passes.
+const IDLE_PAUSE: Duration = Duration::from_millis(1250);
 
 /// An item in a worker's queue.
 pub(super) enum Work {
@@ -153,7 +160,7 @@ async fn run(
     let mut peers: JoinSet<()> = tunnel.into_iter().map(|part| part.run(shared.drain.clone())).collect();
     tokio::select! {
         _ = async { tokio::join!(clients, peers.join_next()) } => {}
-        () = tick(&worker.local, &pulse) => {}
+        () = tick(&worker, &pulse) => {}
         () = shared.abandoned.cancelled() => {}
     }
 }
@@ -189,10 +196,18 @@ async fn leave(drain: &Drain, worker: &Worker) {
     std::future::pending::<()>().await;
 }
 
-async fn tick(local: &LocalState, pulse: &Heartbeat) {
+/// Fires the thread's deadlines, applies each new table to its open connections, and sends its heartbeats.
+async fn tick(worker: &Worker, pulse: &Heartbeat) {
+    let (local, mut table_changed) = (&worker.local, worker.table_changed.clone());
+    let mut has_changed = false;
     loop {
         local.tick();
         pulse.beat();
-        local.timer.due(CHECK_INTERVAL).await;
+        let is_busy = std::mem::take(&mut has_changed) || local.has_unverified_certificates();
+        tokio::select! {
+            () = local.timer.due(if is_busy { BUSY_PAUSE } else { IDLE_PAUSE }) => {}
+            () = pulse.asked() => {}
+            Ok(()) = table_changed.changed(), if !is_busy => has_changed = true,
+        }
     }
 }

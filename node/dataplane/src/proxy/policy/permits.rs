@@ -189,6 +189,11 @@ impl Permits {
         }
         open.verify_certificates(&table, &context.policies.authentication.revocations);
     }
+
+    /// Whether [`Permits::revoke_denied`] has left client certificates for its next call.
+    pub(crate) fn has_unverified(&self) -> bool {
+        !self.0.lock().unverified.is_empty()
+    }
 }
 
 impl Permit {

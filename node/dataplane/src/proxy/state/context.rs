@@ -204,6 +204,11 @@ impl LocalState {
         self.pool.sweep();
     }
 
+    /// Whether client certificates of open streams wait for the next tick to be verified again.
+    pub(crate) fn has_unverified_certificates(&self) -> bool {
+        self.permits.has_unverified()
+    }
+
     /// The current table for one request, behind a reference count that only this thread uses.
     pub(crate) fn view(&self) -> Arc<View> {
         let current = self.context.table.load();
@@ -214,6 +219,7 @@ impl LocalState {
                 self.pool.leaving().update(&view.table, &current);
             }
             *view = Arc::new(View::new(Arc::clone(&current)));
+            self.context.policies.health.new_table().notify_one();
         }
         Arc::clone(&view)
     }

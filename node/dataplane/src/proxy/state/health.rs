@@ -19,6 +19,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
+use tokio::sync::Notify;
 
 /// The most pairs of check and endpoint that one peer probes, and so the most entries of a report.
 pub(crate) const MAX_PROBES: usize = 2048;
@@ -61,6 +62,7 @@ struct Shared {
     reports: Mutex<HashMap<NodeName, Report>>,
     /// The reports have changed since `unhealthy` was built.
     is_stale: AtomicBool,
+    new_table: Notify,
     metrics: HealthMetrics,
 }
 
@@ -84,6 +86,11 @@ impl HealthMetrics {
 }
 
 impl Health {
+    /// Notified when a worker thread sees a new table, which may have the first health check.
+    pub(crate) fn new_table(&self) -> &Notify {
+        &self.0.new_table
+    }
+
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let HealthMetrics { probes, skipped, ignored, unhealthy } = &self.0.metrics;

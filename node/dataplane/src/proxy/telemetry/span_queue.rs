@@ -40,6 +40,8 @@ pub(super) struct SpanQueue {
     batches: Mutex<HashMap<Option<Key>, Batch>>,
     /// Notified when a batch reaches [`FULL_BATCH`] spans.
     pub filled: Notify,
+    /// Notified when a batch gets its first span.
+    pub begun: Notify,
     lost: Family<[(&'static str, &'static str); 1], Counter>,
 }
 
@@ -52,7 +54,13 @@ pub(crate) struct Batch {
 
 impl SpanQueue {
     pub(super) fn new(limits: QueueLimits) -> Self {
-        SpanQueue { limits, batches: Mutex::default(), filled: Notify::new(), lost: Family::default() }
+        SpanQueue {
+            limits,
+            batches: Mutex::default(),
+            filled: Notify::new(),
+            begun: Notify::new(),
+            lost: Family::default(),
+        }
     }
 
     /// Exports the losses, if this is the queue for the collectors of policies.
@@ -70,8 +78,10 @@ impl SpanQueue {
             Some(batch) if batch.count() < self.limits.spans && batch.bytes + bytes <= self.limits.bytes => {
                 batch.bytes += bytes;
                 batch.spans.push(span);
-                if batch.count() == FULL_BATCH {
-                    self.filled.notify_one();
+                match batch.count() {
+                    1 => self.begun.notify_one(),
+                    FULL_BATCH => self.filled.notify_one(),
+                    _ => {}
                 }
             }
             _ => self.count_lost("queue_full", 1),

@@ -22,8 +22,11 @@ use probe::Outcome;
 /// How often the table, the due probes and the reports are looked at.
 const TICK: Duration = Duration::from_millis(100);
 
-/// The same while no route has a check.
-const IDLE_TICK: Duration = Duration::from_millis(500);
+/// While no route has a check: the least time between two looks at new tables.
+const NEW_TABLE_DELAY: Duration = Duration::from_millis(500);
+
+/// While no route has a check: how often the table is looked at if no worker thread reports a new one.
+const IDLE_TICK: Duration = Duration::from_secs(10);
 
 /// First probes are spread over at most this time.
 const FIRST_PROBE_SPREAD: Duration = Duration::from_secs(1);
@@ -90,9 +93,13 @@ async fn run_probes(context: &ProxyContext, failing: watch::Sender<BTreeSet<Prob
     let mut running = FuturesUnordered::new();
     let mut tick = tokio::time::interval(TICK);
     tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut idle_since: Option<tokio::time::Instant> = None;
     loop {
         tokio::select! {
             Some((id, started, outcome)) = running.next() => schedule.record(&id, started, outcome),
+            () = context.policies.health.new_table().notified(), if idle_since.is_some() => {
+                idle_since.take().into_iter().for_each(|since| tick.reset_at(since + NEW_TABLE_DELAY));
+            }
             _ = tick.tick() => {
                 let now = Instant::now();
                 schedule.update(now, &failing);
@@ -103,7 +110,8 @@ async fn run_probes(context: &ProxyContext, failing: watch::Sender<BTreeSet<Prob
                     probe.due = None;
                     running.push(async move { (id, now, probe::run(context, &check, address).await) });
                 }
-                if schedule.checks.is_empty() {
+                idle_since = schedule.checks.is_empty().then(tokio::time::Instant::now);
+                if idle_since.is_some() {
                     tick.reset_after(IDLE_TICK);
                 }
             }

@@ -67,7 +67,8 @@ pub async fn run_span_export(context: Arc<ProxyContext>) {
     let (mut running, mut busy) = (FuturesUnordered::new(), HashSet::new());
     // It is created on first use, because its pool takes a share of the process's idle connections.
     let mut local: Option<Arc<LocalState>> = None;
-    let mut tick = tokio::time::interval(EXPORT_INTERVAL);
+    context.policies.gateway_spans.first_span().await;
+    let mut tick = tokio::time::interval_at(tokio::time::Instant::now() + EXPORT_INTERVAL, EXPORT_INTERVAL);
     tick.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {

@@ -76,6 +76,11 @@ impl GatewaySpans {
         Some(Span { recorded, queue: Arc::clone(&self.queue), destination: Some(destination) })
     }
 
+    /// Waits until a span has been queued.
+    pub(crate) async fn first_span(&self) {
+        self.queue.begun.notified().await;
+    }
+
     /// Removes and returns the waiting spans of the Gateways that `is_wanted` selects.
     pub(crate) fn take_batches(&self, is_wanted: impl Fn(&Key) -> bool) -> Vec<(Key, Batch)> {
         let batches = self.queue.take(|gateway| gateway.is_some_and(&is_wanted));
