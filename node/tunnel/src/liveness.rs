@@ -11,13 +11,15 @@ use tokio::sync::Notify;
 
 /// Interval of liveness checks.
 pub(super) const TICK: Duration = Duration::from_millis(250);
+/// A timer that fires this late shows that its thread is starved.
+pub(super) const LATE: Duration = Duration::from_millis(100);
 /// Silent ticks (1.5 s) after which a connection gets no new streams. Counting ticks instead of time keeps a process
 /// that was itself paused from blaming its peers.
 pub(super) const SILENT_TICKS: u32 = 6;
 /// Ticks (5 s) that a stream waits for the receiver to accept or refuse it.
 const ACCEPT_TICKS: u32 = 20;
 /// Ticks (15 s) to which that wait can be extended.
-const MAX_ACCEPT_TICKS: u32 = 60;
+pub(super) const MAX_ACCEPT_TICKS: u32 = 60;
 /// Silent ticks after which a fallback connection is prepared. A probe is due every second tick.
 pub(super) const SUSPECT_TICKS: u32 = 3;
 

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
-use meshgate_runtime::timer;
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
@@ -18,9 +17,9 @@ use crate::gossip::{self, GossipChannel, GossipEnds};
 use crate::inbound::StreamServer;
 use crate::inbound::server::{ConnectionServer, MAX_CONNECTIONS};
 use crate::inbound::tcp_server::{self, Handshake};
-use crate::liveness::TICK;
 use crate::pool::dialler::Dialler;
 use crate::pool::peers::MAX_SHARDS;
+use crate::pool::schedule::Schedule;
 use crate::pool::shard::{DialRequest, Shard};
 use crate::shared::Shared;
 use crate::socket::endpoint::CLOSE_TIMEOUT;
@@ -31,8 +30,6 @@ use crate::{InboundConnector, Tunnel, TunnelConfig, TunnelError};
 
 /// Attempts to find an ephemeral port that is free for both UDP and TCP.
 const PORT_ATTEMPTS: usize = 64;
-/// Ticks between two updates of gauges.
-const GAUGE_TICKS: u32 = 4;
 
 /// A tunnel whose sockets are bound. [`TunnelRunner::run`] drives it.
 pub struct TunnelRunner {
@@ -194,28 +191,33 @@ async fn keep_connections(shared: &Arc<Shared>, dialler: &Dialler, mut dials: mp
     directory.mark_changed();
     let mut certificates = config.workloads.changed();
     let mut tasks: JoinSet<()> = JoinSet::new();
-    let dial_all =
-        |tasks: &mut JoinSet<()>| shared.peers.all().iter().for_each(|peer| dialler.fill(peer, &shared.metrics, tasks));
-    let (mut tick, mut ticks) = (timer::every(TICK), 0u32);
+    let mut schedule = Schedule::new();
     loop {
         tokio::select! {
             changed = directory.changed(), if directory_open => {
                 directory_open = changed.is_ok();
                 let peers = directory.borrow_and_update().clone();
                 shared.peers.replace(config.identity.node(), &peers, &shared.metrics);
-                dial_all(&mut tasks);
+                for peer in shared.peers.all().iter().filter(|peer| !schedule.skips(peer)) {
+                    dialler.fill(peer, &shared.metrics, &mut tasks);
+                }
+                schedule.include_all();
             }
             // The configuration owns the sender, so this channel stays open.
             Ok(()) = certificates.changed() => {
                 let shared = Arc::clone(shared);
                 tasks.spawn(async move { shared.renew_proofs().await });
             }
-            Some(DialRequest(peer)) = dials.recv() => dialler.fill(&peer, &shared.metrics, &mut tasks),
+            Some(DialRequest(peer)) = dials.recv() => {
+                dialler.fill(&peer, &shared.metrics, &mut tasks);
+                schedule.wake();
+            }
             Some(_) = tasks.join_next(), if !tasks.is_empty() => {}
-            _ = tick.tick() => {
-                ticks = ticks.wrapping_add(1);
-                shared.tick(ticks.is_multiple_of(GAUGE_TICKS));
-                dial_all(&mut tasks);
+            () = schedule.tick() => {
+                let peers = schedule.due_peers(&shared.peers);
+                shared.tick(&peers, schedule.updates_gauges());
+                peers.iter().for_each(|peer| dialler.fill(peer, &shared.metrics, &mut tasks));
+                schedule.end_tick();
             }
         }
     }

@@ -9,7 +9,7 @@ use meshgate_runtime::shares::Shares;
 use tokio::sync::Semaphore;
 
 use crate::outbound::remote::WaitingOpeners;
-use crate::pool::peers::Peers;
+use crate::pool::peers::{Peer, Peers};
 use crate::pool::shard::Shard;
 use crate::probe::MAX_PROBES;
 use crate::{TunnelConfig, TunnelMetrics, resume};
@@ -65,10 +65,10 @@ impl Shared {
         self.metrics.gso_enabled.set(i64::from(gso));
     }
 
-    /// Checks the liveness of the main shard's connections, and updates the per-peer gauges if `gauges` is set.
-    pub(super) fn tick(&self, gauges: bool) {
-        self.peers.watch(&self.metrics);
-        for peer in self.peers.all() {
+    /// Checks the liveness of the main shard's connections to `peers`, and updates their gauges if `gauges` is set.
+    pub(super) fn tick(&self, peers: &[Arc<Peer>], gauges: bool) {
+        self.peers.watch(peers, &self.metrics);
+        for peer in peers {
             peer.tick(&self.metrics);
             if gauges && peer.is_watched() {
                 match peer.stats(self.gso.load(Ordering::Relaxed)) {

@@ -18,7 +18,7 @@ use crate::pool::retire;
 use crate::principals::VerifiedPrincipals;
 use crate::protocol::flow::Flows;
 use crate::revocation::{CLOSE_REFUSED, close_when_revoked, peer_chain};
-use crate::socket::cid_filter::requested_window;
+use crate::socket::cid_filter::{is_for_gossip, requested_window};
 use crate::socket::congestion::backlog_of;
 use crate::socket::endpoint;
 use crate::socket::endpoint::{CLOSE_NORMAL, CONNECT_TIMEOUT, HANDSHAKE_TIMEOUT, Underlay};
@@ -30,7 +30,7 @@ const LOG: &str = "meshgate_tunnel::server";
 /// Maximum concurrent tasks of one inbound connection: QUIC's stream limit, plus as many for gossip.
 const MAX_CONNECTION_TASKS: usize = 2 * MAX_STREAMS as usize;
 /// Maximum inbound connections over each transport: on the tunnel's thread, and on all worker threads together.
-pub(crate) const MAX_CONNECTIONS: usize = 4096;
+pub(crate) const MAX_CONNECTIONS: usize = 8192;
 /// Interval of the check for expired workload certificates of peers.
 const EXPIRY_CHECK: Duration = Duration::from_secs(5);
 
@@ -43,6 +43,8 @@ pub(crate) struct ConnectionServer {
     /// The configuration for a connection that asks for large windows.
     large: Arc<ServerConfig>,
     large_connections: Arc<Semaphore>,
+    /// The configuration for a connection that says that it is for gossip.
+    for_gossip: Arc<ServerConfig>,
 }
 
 impl ConnectionServer {
@@ -59,6 +61,7 @@ impl ConnectionServer {
             trust: identity.trust().clone(),
             large,
             large_connections,
+            for_gossip: Arc::new(endpoint::gossip_server_config(identity)?),
         })
     }
 
@@ -83,7 +86,11 @@ impl ConnectionServer {
     async fn accept(self, incoming: Incoming, slow_handshakes: Arc<Semaphore>) {
         let wants_large = requested_window(&incoming.orig_dst_cid()) == Window::Large;
         let large = wants_large.then(|| Arc::clone(&self.large_connections).try_acquire_owned().ok()).flatten();
-        let accepted = if large.is_some() { incoming.accept_with(Arc::clone(&self.large)) } else { incoming.accept() };
+        let accepted = match large {
+            Some(_) => incoming.accept_with(Arc::clone(&self.large)),
+            None if is_for_gossip(&incoming.orig_dst_cid()) => incoming.accept_with(Arc::clone(&self.for_gossip)),
+            None => incoming.accept(),
+        };
         let Ok(connecting) = accepted else { return };
         match finish_handshake(connecting, &slow_handshakes).await {
             Ok(Ok(connection)) => self.serve(connection, large.as_ref().map_or(Window::Small, |_| Window::Large)).await,

@@ -136,7 +136,7 @@ impl Tunnel {
         if let Some(error) = peer.unreachable() {
             return Err(TunnelFailureKind::Unreachable(error));
         }
-        // A full queue is harmless: the runner checks all peers on its next tick.
+        // A full queue is harmless: after any request, the runner checks all peers on its next tick.
         if let Err(TrySendError::Closed(_)) = self.shared.main.dial.try_send(DialRequest(peer.clone())) {
             return Err(TunnelFailureKind::Unreachable("the tunnel is closed".into()));
         }

@@ -4,7 +4,7 @@ use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use meshgate_identity::{MeshTls, NodeName};
+use meshgate_identity::MeshTls;
 use quinn::{ClientConfig, Connection, Endpoint};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -94,8 +94,7 @@ impl Dialler {
         below: Underlay,
         window: Window,
     ) -> Result<(Connection, Option<Carrier>), String> {
-        let (connection, carrier) =
-            self.dial(Some(&peer.node), peer.address, endpoint::HTTP_ALPN, below, window).await?;
+        let (connection, carrier) = self.dial(peer, below, window).await?;
         if below == Underlay::Udp && peer.has_refused.load(Ordering::Relaxed) {
             confirm_accepted(&connection).await?;
             peer.has_refused.store(false, Ordering::Relaxed);
@@ -103,17 +102,15 @@ impl Dialler {
         Ok((connection, carrier))
     }
 
-    /// Connects to `node`, or to any mesh node at the address if `node` is `None`. A connection over TCP lives only as
-    /// long as its carrier is driven.
+    /// Opens a data connection. One over TCP lives only as long as its carrier is driven.
     pub(crate) async fn dial(
         &self,
-        node: Option<&NodeName>,
-        address: SocketAddr,
-        alpn: &[u8],
+        peer: &Peer,
         below: Underlay,
         window: Window,
     ) -> Result<(Connection, Option<Carrier>), String> {
-        let client = endpoint::client_config(&self.config, node, alpn, below, window, self.worker)
+        let (node, address) = (Some(&peer.node), peer.address);
+        let client = endpoint::client_config(&self.config, node, endpoint::HTTP_ALPN, below, window, self.worker)
             .map_err(|error| error.to_string())?;
         if below == Underlay::Tcp {
             let (connection, carrier) = tcp::dial(&self.config, &self.tls, node, address, client).await?;

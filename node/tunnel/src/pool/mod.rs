@@ -4,4 +4,5 @@ pub(crate) mod class;
 pub(crate) mod dialler;
 pub(crate) mod peers;
 pub(crate) mod retire;
+pub(crate) mod schedule;
 pub(crate) mod shard;

@@ -137,15 +137,15 @@ impl Peers {
             metrics.peer_joined(node);
         }
         self.all.store(Arc::new(new));
-        self.watch(metrics);
+        self.watch(&self.all(), metrics);
         self.replaced.send_modify(|count| *count += 1);
     }
 
-    /// Decides which peers need a connection that shows whether they are alive.
-    pub(crate) fn watch(&self, metrics: &TunnelMetrics) {
-        let all = self.all.load();
-        for peer in all.values() {
-            let watched = all.len() <= WATCH_ALL || peer.is_in_use();
+    /// Decides which of these peers need a connection that shows whether they are alive.
+    pub(crate) fn watch(&self, peers: &[Arc<Peer>], metrics: &TunnelMetrics) {
+        let watches_all = self.all.load().len() <= WATCH_ALL;
+        for peer in peers {
+            let watched = watches_all || peer.is_in_use();
             if peer.demand.set_watched(watched) && !watched {
                 metrics.remove_gauges(&peer.node.0);
             }
@@ -237,6 +237,13 @@ impl Peer {
         !well && (doubtful || self.dial_is_failing(Underlay::Udp))
     }
 
+    /// Whether all connections are silent, and one over this transport is expected to come back.
+    fn awaits_return(&self, below: Underlay) -> bool {
+        let links = self.links.load();
+        links.iter().all(|link| link.silent())
+            && links.iter().any(|link| link.underlay == below && link.is_expected_back())
+    }
+
     fn dialling(&self, below: Underlay) -> &Dialling {
         match below {
             Underlay::Udp => &self.udp,
@@ -256,6 +263,7 @@ impl Peer {
         let window = |class| match below {
             // A worker leaves a doubtful path to the main shard.
             _ if !self.role.is_main() && self.working_underlay() != Some(below) => None,
+            _ if self.role.is_main() && self.awaits_return(below) => None,
             Underlay::Udp => self.window_to_dial(class),
             Underlay::Tcp if self.role.is_main() && !self.udp_seems_blocked(class) => None,
             Underlay::Tcp => self.lacks(class, below).then(|| ordinary_window(class)),
@@ -345,7 +353,9 @@ impl Peer {
         let windows = |class| [Window::Small, ordinary_window(class), self.best_window(class)];
         let kinds = self.demand.classes().flat_map(|class| windows(class).map(|window| (class, window)));
         let best: Vec<Arc<Link>> = kinds.filter_map(best).cloned().collect();
-        for spare in keep.extract_if(.., |link| link.is_idle() && !best.iter().any(|best| Arc::ptr_eq(best, link))) {
+        // A connection that only watched the peer while the mesh was small has no last data to deliver.
+        let is_unused = |link: &Link| link.is_idle() || self.role.is_main() && !watched && !link.had_stream();
+        for spare in keep.extract_if(.., |link| is_unused(link) && !best.iter().any(|best| Arc::ptr_eq(best, link))) {
             // Dropping it would close it only later.
             spare.connection.close(CLOSE_NORMAL, b"spare");
         }

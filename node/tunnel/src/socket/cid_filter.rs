@@ -33,6 +33,8 @@ const INITIAL_CID_LEN: usize = 16;
 /// An initial connection ID with these bytes at [`MARK_AT`] asks for large windows. The accepting side must choose its
 /// windows before it has read any of the handshake. A peer that does not know the mark takes it for random bytes.
 const LARGE_WINDOW_MARK: &[u8] = b"win";
+/// An initial connection ID with these bytes at [`MARK_AT`] is that of a gossip connection.
+const GOSSIP_MARK: &[u8] = b"gsp";
 /// The end of the half that the MAC covers.
 const MARK_AT: Range<usize> = 5..8;
 /// The only supported QUIC version.
@@ -90,6 +92,14 @@ impl ConnectionIds {
         signed_cid(&self.mesh_key, name)
     }
 
+    /// Generates the initial destination connection ID of a gossip connection.
+    pub(crate) fn gossip_cid(&self) -> ConnectionId {
+        let mut name = [0; INITIAL_CID_LEN];
+        name.copy_from_slice(&self.initial_cid(Window::Small, None));
+        name[MARK_AT].copy_from_slice(GOSSIP_MARK);
+        signed_cid(&self.mesh_key, name)
+    }
+
     /// Whether a packet may reach QUIC. QUIC looks up the connection ID of a short header itself, and calls
     /// [`ConnectionIdGenerator::validate`] if the ID is unknown.
     fn admits(&self, packet: &[u8]) -> bool {
@@ -116,6 +126,11 @@ impl ConnectionIds {
 /// The window that the dialling side asks for with its initial connection ID.
 pub(crate) fn requested_window(initial: &ConnectionId) -> Window {
     if initial.get(MARK_AT) == Some(LARGE_WINDOW_MARK) { Window::Large } else { Window::Small }
+}
+
+/// Whether the dialling side asks for the transport settings of gossip with its initial connection ID.
+pub(crate) fn is_for_gossip(initial: &ConnectionId) -> bool {
+    initial.get(MARK_AT) == Some(GOSSIP_MARK)
 }
 
 /// Makes a connection ID: the first half is taken from `name`, and the second half is its MAC.

@@ -76,6 +76,13 @@ const INITIAL_RTT: Duration = Duration::from_millis(30);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 /// Idle timeout of a connection. Liveness detection moves new streams elsewhere much earlier.
 const IDLE_MS: u32 = 15_000;
+/// The keep-alive of a gossip connection. It must be shorter than [`IDLE_MS`], which applies with a peer before 0.4.0.
+const GOSSIP_KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// Idle timeout of a gossip connection. It outlasts a stall, after which all neighbors would need a handshake at once.
+const GOSSIP_IDLE_MS: u32 = 30_000;
+/// The time that the sender of gossip allows for an ACK, on top of the round trip. With less, it would repeat its packets
+/// to a receiver that only waits for a CPU.
+const GOSSIP_ACK_DELAY: Duration = Duration::from_millis(25);
 const SOCKET_BUFFER: usize = meshgate_runtime::socket_buffers::WANTED;
 /// Maximum incoming connection attempts that wait to be accepted.
 const MAX_INCOMING: usize = 1024;
@@ -191,6 +198,24 @@ pub(crate) fn client_config(
     Ok(config)
 }
 
+/// The settings for accepting a gossip connection over UDP.
+pub(crate) fn gossip_server_config(identity: &NodeIdentity) -> Result<ServerConfig, TunnelError> {
+    let mut transport = gossip_transport(Underlay::Udp);
+    transport.keep_alive_interval(None);
+    let mut config = server_config(identity, Underlay::Udp, Window::Small)?;
+    config.transport_config(Arc::new(transport));
+    Ok(config)
+}
+
+/// The settings for dialling a gossip connection to any mesh node.
+pub(crate) fn gossip_client_config(config: &TunnelConfig, below: Underlay) -> Result<ClientConfig, TunnelError> {
+    let names = ConnectionIds::new(config);
+    let mut client = client_config(config, None, CONTROL_ALPN, below, Window::Small, None)?;
+    client.initial_dst_cid_provider(Arc::new(move || names.gossip_cid()));
+    client.transport_config(Arc::new(gossip_transport(below)));
+    Ok(client)
+}
+
 fn identity_error(error: IdentityError) -> TunnelError {
     TunnelError::Config(error.to_string())
 }
@@ -234,6 +259,20 @@ fn transport(below: Underlay, window: Window) -> TransportConfig {
         .enable_segmentation_offload(true)
         .datagram_receive_buffer_size(Some(DATAGRAM_BUFFER))
         .datagram_send_buffer_size(DATAGRAM_BUFFER);
+    transport
+}
+
+/// Gossip sends single small packets in one direction. A delayed ACK would find no data to ride on and wake the receiver
+/// again, and MTU discovery would send more packets than gossip does.
+fn gossip_transport(below: Underlay) -> TransportConfig {
+    let mut acknowledging = AckFrequencyConfig::default();
+    acknowledging.ack_eliciting_threshold(VarInt::from_u32(0)).max_ack_delay(Some(GOSSIP_ACK_DELAY));
+    let mut transport = transport(below, Window::Small);
+    transport
+        .mtu_discovery_config(None)
+        .ack_frequency_config(Some(acknowledging))
+        .keep_alive_interval(Some(GOSSIP_KEEP_ALIVE))
+        .max_idle_timeout(Some(VarInt::from_u32(GOSSIP_IDLE_MS).into()));
     transport
 }
 

@@ -60,6 +60,21 @@ async fn where_udp_goes_nowhere_everything_goes_over_tcp() {
 }
 
 #[tokio::test]
+async fn gossip_leaves_a_connection_that_has_fallen_silent() {
+    let mut mesh = Mesh::of(&["a", "b"]).await;
+    let relay = Relay::before(mesh.node("b").listen, true).await;
+    let [gossip, mut received] = ["a", "b"].map(|node| mesh.gossip(node));
+    for (passes_udp, text) in [(true, "over UDP"), (false, "over TCP")] {
+        relay.pass_udp(passes_udp, passes_udp);
+        eventually(text, || {
+            let _ = gossip.outgoing.try_send((relay.address, Bytes::from_static(text.as_bytes())));
+            std::iter::from_fn(|| received.incoming.try_recv().ok()).any(|(_, _, message)| message == text)
+        })
+        .await;
+    }
+}
+
+#[tokio::test]
 async fn http_tcp_and_udp_have_connections_of_their_own() {
     for passes_udp in [true, false] {
         let mesh = Mesh::of(&["a"]).await;

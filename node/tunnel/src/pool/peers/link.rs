@@ -30,6 +30,9 @@ const LINGER: Duration = Duration::from_secs(60);
 /// Ticks for which a connection is avoided after it had no stream to give.
 const EXHAUSTED_TICKS: u32 = 4;
 
+/// The most ticks (6 s) for which a silent connection is expected to come back.
+const MAX_RETURN_TICKS: u32 = 24;
+
 /// One connection that this node dialled.
 pub(crate) struct Link {
     pub connection: Connection,
@@ -56,7 +59,10 @@ pub(crate) struct Link {
     sent: AtomicU64,
     lost: AtomicU64,
     pub(super) silent_ticks: AtomicU32,
+    /// The longest silence from which it has come back.
+    survived_ticks: AtomicU32,
     idle_ticks: AtomicU32,
+    had_stream: AtomicBool,
     exhausted_ticks: AtomicU32,
     closed: AtomicBool,
     should_be_left: AtomicBool,
@@ -104,6 +110,7 @@ impl Slot {
         }
         // A short stream may start and end between two ticks.
         link.idle_ticks.store(0, Ordering::Relaxed);
+        link.had_stream.store(true, Ordering::Relaxed);
         Slot { link: Arc::clone(link), _open: (link.class != Class::Udp).then(OpenStream::count) }
     }
 
@@ -148,7 +155,9 @@ impl Link {
             sent: AtomicU64::new(0),
             lost: AtomicU64::new(0),
             silent_ticks: AtomicU32::new(0),
+            survived_ticks: AtomicU32::new(0),
             idle_ticks: AtomicU32::new(0),
+            had_stream: AtomicBool::new(false),
             exhausted_ticks: AtomicU32::new(0),
             closed: AtomicBool::new(false),
             should_be_left: AtomicBool::new(false),
@@ -212,6 +221,20 @@ impl Link {
         self.silent_ticks.load(Ordering::Relaxed) >= SILENT_TICKS
     }
 
+    /// Whether it has come back from a silence that was over half as long as the current one. Its peer may only lack CPU
+    /// time, which another handshake would cost.
+    pub(super) fn is_expected_back(&self) -> bool {
+        let limit = MAX_RETURN_TICKS.min(self.survived_ticks.load(Ordering::Relaxed).saturating_mul(2));
+        self.silent_ticks.load(Ordering::Relaxed) < limit && self.connection.close_reason().is_none()
+    }
+
+    pub(super) fn set_silent_ticks(&self, ticks: u32) {
+        let before = self.silent_ticks.swap(ticks, Ordering::Relaxed);
+        if ticks == 0 {
+            self.survived_ticks.fetch_max(before, Ordering::Relaxed);
+        }
+    }
+
     /// The bytes that a stream may have on their way.
     pub(crate) fn window_bytes(&self) -> u32 {
         self.window.bytes()
@@ -250,6 +273,10 @@ impl Link {
         self.idle_ticks.load(Ordering::Relaxed) >= IDLE_TICKS
     }
 
+    pub(super) fn had_stream(&self) -> bool {
+        self.had_stream.load(Ordering::Relaxed)
+    }
+
     /// Updates liveness and metrics. Returns whether the connection is still open. It is probed while it has streams, or
     /// if `watched` is set.
     pub(super) fn tick(&self, node: &NodeName, metrics: &TunnelMetrics, watched: bool) -> bool {
@@ -264,7 +291,7 @@ impl Link {
         let _ = self.exhausted_ticks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         let has_streams = self.streams.load(Ordering::Relaxed) > 0;
         let ticks = self.liveness.lock().tick(&stats, watched || has_streams);
-        self.silent_ticks.store(ticks, Ordering::Relaxed);
+        self.set_silent_ticks(ticks);
         probe(&self.connection, ticks);
         if !has_streams {
             self.idle_ticks.fetch_add(1, Ordering::Relaxed);

@@ -18,6 +18,10 @@ impl InboundConnector for Nobody {
     }
 }
 
+fn tick(tunnel: &Tunnel) {
+    tunnel.shared.tick(&tunnel.shared.peers.all(), false);
+}
+
 /// Runs `test` with a tunnel that knows this many peers, and the one of them that runs.
 async fn with_peers(peers: usize, test: impl AsyncFnOnce(&Tunnel, Arc<Peer>)) {
     let folder = tempfile::tempdir().unwrap();
@@ -55,7 +59,7 @@ async fn connections_that_nobody_uses_are_closed_but_the_one_for_http() {
         let connections: Vec<Connection> = slots.iter().map(|slot| slot.link().connection.clone()).collect();
         let _in_use = slots.pop();
         drop(slots);
-        (0..IDLE_TICKS).for_each(|_| tunnel.shared.tick(false));
+        (0..IDLE_TICKS).for_each(|_| tick(tunnel));
         let open: Vec<bool> = connections.iter().map(|connection| connection.close_reason().is_none()).collect();
         assert_eq!(open, [true, false, true]);
         assert_eq!(peer.demand.classes().collect::<Vec<_>>(), [Class::Http], "it would be dialled again");
@@ -72,19 +76,52 @@ async fn a_large_mesh_has_connections_only_to_the_peers_in_use() {
         tunnel.connected(&peer, Class::Http).await.unwrap();
         let slot = peer.slot(Class::Http).unwrap();
         let connection = slot.link().connection.clone();
-        tunnel.shared.tick(false);
+        tick(tunnel);
         (0..IDLE_TICKS).for_each(|_| peer.demand.tick());
-        tunnel.shared.tick(false);
+        tick(tunnel);
         assert_eq!((wanted(), peer.is_watched()), (1, true), "a stream is still open");
         drop(slot);
-        (0..=IDLE_TICKS).for_each(|_| tunnel.shared.tick(false));
+        (0..=IDLE_TICKS).for_each(|_| tick(tunnel));
         assert!(connection.close_reason().is_some());
         assert_eq!(wanted(), 0);
 
         [&peer.udp, &peer.tcp].iter().for_each(|dialling| dialling.failed("it was down".to_owned()));
-        tunnel.shared.tick(false);
+        tick(tunnel);
         drop(peer.slot(Class::Http));
         tunnel.connected(&peer, Class::Http).await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_mesh_that_becomes_large_closes_the_connections_that_never_had_a_stream() {
+    with_peers(1, async |tunnel, peer| {
+        tunnel.connected(&peer, Class::Http).await.unwrap();
+        let connection = peer.links()[0].connection.clone();
+        let others = (0..WATCH_ALL).map(|number| NodeName::from(format!("other-{number}").as_str()));
+        let directory = others.chain([peer.node.clone()]).map(|node| (node, peer.address)).collect();
+        tunnel.shared.peers.replace(&"a".into(), &directory, &tunnel.shared.metrics);
+        tick(tunnel);
+        assert!(connection.close_reason().is_some());
+        assert!(!tunnel.shared.peers.all().iter().any(|peer| peer.needs_ticks()));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_connection_that_has_come_back_is_replaced_only_after_a_longer_silence() {
+    with_peers(1, async |tunnel, peer| {
+        tunnel.connected(&peer, Class::Http).await.unwrap();
+        let link = Arc::clone(&peer.links()[0]);
+        let dials_after = |ticks| {
+            link.set_silent_ticks(ticks);
+            peer.udp.in_progress.store(false, Ordering::Relaxed);
+            peer.begin_dial(Underlay::Udp).is_some()
+        };
+        assert_eq!(
+            [SILENT_TICKS, 8, 0, SILENT_TICKS, 15, 16].map(dials_after),
+            [true, true, false, false, false, true]
+        );
     })
     .await;
 }

@@ -109,9 +109,16 @@ impl Peer {
     }
 
     /// Whether any shard has had a stream to the peer within the last minute.
-    pub(super) fn is_in_use(&self) -> bool {
-        let is_used = |pool: &Peer| pool.demand.is_recent() || pool.links.load().iter().any(|link| !link.is_idle());
+    pub(crate) fn is_in_use(&self) -> bool {
+        let is_link_used = |link: &Arc<Link>| link.had_stream() && !link.is_idle();
+        let is_used = |pool: &Peer| pool.demand.is_recent() || pool.links.load().iter().any(is_link_used);
         is_used(self) || self.workers().any(|pool| is_used(pool))
+    }
+
+    /// Whether the main shard's pool has anything to check or to dial.
+    pub(crate) fn needs_ticks(&self) -> bool {
+        let is_dialling = [&self.udp, &self.tcp].iter().any(|it| it.in_progress.load(Ordering::Relaxed));
+        self.is_watched() || is_dialling || self.demand.is_recent() || !self.links.load().is_empty()
     }
 
     /// Whether this pool keeps and probes a connection, even without streams. A worker's never does.

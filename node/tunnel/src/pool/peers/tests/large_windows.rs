@@ -4,7 +4,7 @@ use std::net::UdpSocket;
 
 use super::*;
 use crate::pool::dialler::Dialler;
-use crate::socket::endpoint::HTTP_ALPN;
+
 use crate::socket::window::{MAX_LARGE_INBOUND, MAX_LARGE_STREAMS};
 
 #[tokio::test]
@@ -34,7 +34,7 @@ async fn a_receiver_grants_large_windows_on_a_limited_number_of_connections() {
         let dialler = Dialler::new(Arc::clone(&tunnel.shared.config), socket, None).unwrap();
         let mut connections = Vec::new();
         for _ in 0..=MAX_LARGE_INBOUND {
-            let dialled = dialler.dial(Some(&peer.node), peer.address, HTTP_ALPN, Underlay::Udp, Window::Large).await;
+            let dialled = dialler.dial(&peer, Underlay::Udp, Window::Large).await;
             connections.push(dialled.unwrap().0);
         }
         let bytes = vec![0; Window::Small.bytes() as usize + 1];
