@@ -7,7 +7,7 @@ use chitchat::{Chitchat, ChitchatId};
 use tokio::time::Instant;
 
 use super::directory::{Directory, Status};
-use super::pace::Pace;
+use super::pace::Limits;
 use super::reader::Reader;
 
 /// How long a suspected member's heartbeats must go on to clear it, once all gossip with all.
@@ -25,7 +25,7 @@ impl Detector {
         &mut self,
         chitchat: &Chitchat,
         reader: &Reader,
-        pace: Pace,
+        limits: Limits,
         directory: &mut Directory,
         now: Instant,
     ) {
@@ -36,8 +36,8 @@ impl Detector {
             }
         }
         let stays_alive = |id: &ChitchatId, since: Instant| match reader.heard(id) {
-            Some(heard) if self.detected.contains_key(id) => now - heard < pace.min_silence(),
-            _ => now - since < pace.heartbeat_wait(),
+            Some(heard) if self.detected.contains_key(id) => now - heard < limits.min_silence,
+            _ => now - since < limits.heartbeat_wait,
         };
         // Former neighbors hold different last heartbeats of a dead member, which look like new ones for a moment.
         let keeps_beating = |id: &ChitchatId| {

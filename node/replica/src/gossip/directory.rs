@@ -23,6 +23,8 @@ pub(super) const GRACE: Duration = Duration::from_secs(120);
 pub(super) const MAX_INCARNATIONS: usize = 64;
 /// The number of parts in which two directories are compared.
 pub(super) const BUCKETS: usize = 128;
+/// How long a refutation counts as recent.
+const REFUTATION_MEMORY: Duration = Duration::from_secs(60);
 const MAX_ENTRIES: usize = 2 * MAX_MEMBERS;
 
 /// What this peer knows of a member's liveness, and since when.
@@ -58,6 +60,14 @@ pub(super) struct Entry {
     /// A hash of its ID.
     pub hash: u64,
     features: Arc<[u32]>,
+    refutations: Option<Refutations>,
+}
+
+/// A member's refutations, each within [`REFUTATION_MEMORY`] of the one before.
+#[derive(Clone, Copy)]
+struct Refutations {
+    count: u32,
+    last: Instant,
 }
 
 impl Entry {
@@ -73,6 +83,11 @@ impl Entry {
 
     pub(super) fn supports_neighbors(&self) -> bool {
         self.features.contains(&feature::NEIGHBORS)
+    }
+
+    /// How many suspicions the member has lately proved wrong.
+    pub(super) fn recent_refutations(&self, now: Instant) -> u32 {
+        self.refutations.filter(|it| now - it.last < REFUTATION_MEMORY).map_or(0, |it| it.count)
     }
 
     pub(super) fn bucket(&self) -> usize {
@@ -175,8 +190,14 @@ impl Directory {
             self.change = Change::Members;
         }
         let status = kept.map_or(status, |kept| kept.status);
+        let refutations = before.as_ref().and_then(|before| match (before.status, status) {
+            (Status::Suspected(_), Status::Alive(_)) => {
+                Some(Refutations { count: before.recent_refutations(now).saturating_add(1), last: now })
+            }
+            _ => before.refutations,
+        });
         let (hash, features) = (hash(&id.serialize_to_vec()), verified.features.into());
-        self.insert(id, Entry { signed, member, envelope, status, hash, features }, now);
+        self.insert(id, Entry { signed, member, envelope, status, hash, features, refutations }, now);
         Some(envelope)
     }
 

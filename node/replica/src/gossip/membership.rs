@@ -18,7 +18,7 @@ use super::directory::{Change, Directory, Entry, Status};
 use super::members::Members;
 use super::messages::SyncMessage;
 use super::metrics::GossipMetrics;
-use super::neighbors::Neighbors;
+use super::neighbors::{Conditions, Neighbors};
 use super::pace::{NEIGHBORS_HEAD_PAUSE, Pace};
 use super::reader::Reader;
 use super::sync::DirectorySync;
@@ -34,6 +34,11 @@ const SETTLED_AFTER: Duration = Duration::from_secs(15);
 const UPGRADED_FOR: Duration = Duration::from_secs(30);
 /// The rounds between two comparisons of directories.
 const COMPARE_EVERY: u64 = 10;
+const CALM_COMPARE_EVERY: u64 = 25;
+/// A peer is calm after this many rounds without a change, a request, or a neighbor that does not respond.
+const CALM_AFTER: u64 = 15;
+/// How long a peer counts as starved after a late round. It is enough for every member's heartbeats to arrive again.
+const STARVED_FOR: Duration = Duration::from_secs(3);
 /// The rounds between two attempts to reach a dead member or a seed.
 const PROBE_EVERY: u64 = 5;
 
@@ -54,7 +59,11 @@ pub(super) struct Membership {
     older_seen: Option<Instant>,
     has_older: bool,
     rounds: u64,
-    next_comparison: u64,
+    /// The round of the last comparison.
+    compared: u64,
+    /// The last round in which something happened that ends the calm.
+    disturbed: u64,
+    starved_until: Instant,
     last_round: Instant,
     listed: Instant,
 }
@@ -74,7 +83,9 @@ impl Membership {
             older_seen: None,
             has_older: false,
             rounds: 0,
-            next_comparison: 0,
+            compared: 0,
+            disturbed: 0,
+            starved_until: now,
             last_round: now,
             listed: now,
         }
@@ -111,7 +122,24 @@ impl Membership {
 
     pub(super) fn receive(&mut self, from: SocketAddr, message: SyncMessage, now: Instant) {
         self.is_invited = true;
+        if !matches!(message, SyncMessage::Summary(_)) {
+            self.disturbed = self.rounds;
+        }
         self.sync.receive(&mut self.directory, from, message, now);
+    }
+
+    /// Records that this peer has not run when it should have.
+    pub(super) fn note_starvation(&mut self, now: Instant) {
+        self.starved_until = now + STARVED_FOR;
+    }
+
+    fn is_calm(&self) -> bool {
+        self.rounds >= self.disturbed + CALM_AFTER
+    }
+
+    /// The number of rounds until the next one that has anything to do.
+    pub(super) fn rounds_to_sleep(&self) -> u32 {
+        self.neighbors.as_ref().filter(|_| self.is_calm()).map_or(1, Neighbors::calm_rounds)
     }
 
     /// Gives the directory to a member that has begun an exchange, but is no neighbor.
@@ -124,26 +152,35 @@ impl Membership {
         // With neighbors, a new member is one that has just sent its own values.
         let unknown = if self.has_neighbors() { Status::Alive(now) } else { Status::Silent(now) };
         self.reader.read(chitchat, &mut self.directory, unknown, now);
+        let limits = self.pace.limits(now < self.starved_until);
         if !self.has_neighbors() {
-            self.detector.apply(chitchat, &self.reader, self.pace, &mut self.directory, now);
+            self.detector.apply(chitchat, &self.reader, limits, &mut self.directory, now);
         }
-        self.directory.expire(now, self.pace.refutation(), |id| chitchat.node_states().contains_key(id));
+        self.directory.expire(now, limits.refutation, |id| chitchat.node_states().contains_key(id));
+        if self.directory.change != Change::None {
+            self.disturbed = self.rounds;
+        }
         let to = self.neighbors_to_tell();
         self.sync.offer_news(&mut self.directory, &to, now);
     }
 
-    /// Counts a round. Returns the neighbors with which chitchat should begin an exchange.
-    pub(super) fn round(&mut self, now: Instant) -> Vec<SocketAddr> {
+    /// Counts the rounds that have `passed`. Returns the neighbors with which chitchat should begin an exchange.
+    pub(super) fn round(&mut self, passed: u32, now: Instant) -> Vec<SocketAddr> {
         let last_round = std::mem::replace(&mut self.last_round, now);
-        self.rounds += 1;
+        self.rounds += u64::from(passed);
         self.sync.repeat_requests(&self.directory, now);
         // Each peer tries so rarely that the whole mesh tries each address about once a second.
-        if self.rounds.is_multiple_of(PROBE_EVERY) && rand::random_range(0..=self.pace.0) < self.unreached.len() {
+        if self.rounds % PROBE_EVERY < u64::from(passed) && rand::random_range(0..=self.pace.0) < self.unreached.len() {
             self.unreached.choose(&mut rand::rng()).into_iter().for_each(|to| self.sync.compare(&self.directory, *to));
         }
+        let is_suspecting = self.directory.last_suspicion().is_some_and(|at| now - at < SETTLED_AFTER);
+        let conditions = Conditions { passed, now, is_calm: self.is_calm(), is_starved: now < self.starved_until };
         let was_heard = |id: &ChitchatId| self.reader.heard(id).is_some_and(|at| at > last_round);
         let Some(neighbors) = &mut self.neighbors else { return Vec::new() };
-        let round = neighbors.round(&self.directory, was_heard);
+        let round = neighbors.round(&self.directory, conditions, was_heard);
+        if round.lacks_response || is_suspecting || self.sync.has_requests() {
+            self.disturbed = self.rounds;
+        }
         let is_alive = |entry: &Entry| matches!(entry.status, Status::Alive(_));
         if round.is_cut_off {
             let own = self.directory.own.clone();
@@ -156,10 +193,10 @@ impl Membership {
             }
         }
         self.neighbors.iter().flat_map(Neighbors::near).for_each(|id| self.sync.warn(&self.directory, id, now));
-        if self.rounds >= self.next_comparison
+        if self.rounds >= self.compared + if self.is_calm() { CALM_COMPARE_EVERY } else { COMPARE_EVERY }
             && let Some(id) = round.contacts.iter().find(|id| self.directory.supports_neighbors(id))
         {
-            self.next_comparison = self.rounds + COMPARE_EVERY;
+            self.compared = self.rounds;
             self.sync.compare(&self.directory, id.gossip_advertise_addr);
         }
         round.contacts.iter().map(|id| id.gossip_advertise_addr).collect()

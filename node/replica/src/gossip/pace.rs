@@ -26,6 +26,17 @@ const READ_PAUSE_EACH: Duration = Duration::from_micros(200);
 const MIN_SILENCE: Duration = Duration::from_secs(3);
 const SILENCE_PER_SKIP: Duration = Duration::from_millis(1500);
 
+/// While this peer is starved, it takes no member for dead before this time. The missing messages may be in its own queues.
+const STARVED_SILENCE: Duration = Duration::from_secs(30);
+
+/// The times after which a member counts as dead.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub min_silence: Duration,
+    pub heartbeat_wait: Duration,
+    pub refutation: Duration,
+}
+
 /// The pace for a number of live members, this one included.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Pace(pub(super) usize);
@@ -50,16 +61,17 @@ impl Pace {
 
     /// The failure detector expects heartbeats as often as they came in the past. Without this minimum, it would take
     /// the slower rounds of a mesh that has just grown for failures.
-    pub(super) fn min_silence(self) -> Duration {
+    fn min_silence(self) -> Duration {
         if self.is_large() { MIN_SILENCE + SILENCE_PER_SKIP * self.skipped_rounds() } else { Duration::ZERO }
     }
 
-    pub(super) fn refutation(self) -> Duration {
-        REFUTATION + self.scaled(Duration::ZERO, REFUTATION_EACH)
-    }
-
-    pub(super) fn heartbeat_wait(self) -> Duration {
-        HEARTBEAT_WAIT + self.scaled(Duration::ZERO, HEARTBEAT_WAIT_EACH)
+    pub(super) fn limits(self, is_starved: bool) -> Limits {
+        let least = if is_starved { STARVED_SILENCE } else { Duration::ZERO };
+        Limits {
+            min_silence: self.min_silence().max(least),
+            heartbeat_wait: (HEARTBEAT_WAIT + self.scaled(Duration::ZERO, HEARTBEAT_WAIT_EACH)).max(least),
+            refutation: (REFUTATION + self.scaled(Duration::ZERO, REFUTATION_EACH)).max(least),
+        }
     }
 
     fn scaled(self, least: Duration, each: Duration) -> Duration {

@@ -5,13 +5,15 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use chitchat::{Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, spawn_chitchat};
+use chitchat::{
+    Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, FailureDetectorConfig, ListenerHandle, spawn_chitchat,
+};
 use meshgate_identity::IdentityError;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
 use rand::seq::IteratorRandom as _;
 use tokio::sync::{Notify, mpsc, watch};
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 use super::GossipConfig;
 use super::admission::{MAX_DIGEST_BYTES, digest_bytes};
@@ -23,6 +25,7 @@ use super::metadata::{self, Incarnation, Signed};
 use super::metrics::GossipMetrics;
 use super::pace::Pace;
 use super::reader::{CERTIFICATE_KEY, METADATA_KEY};
+use super::round_timer::RoundTimer;
 use super::transport::{Channels, Event};
 
 /// The failure detector's initial heartbeat interval. `MAX_INTERVAL` is the longest interval that it samples.
@@ -120,20 +123,13 @@ impl GossipRunner {
         let handle = spawn_chitchat(self.chitchat_config(), pairs(&own.signed), &self.transport).await;
         let handle = handle.map_err(|error| IncarnationEnd::Broken(error.to_string()))?;
         let changed = Arc::new(Notify::new());
-        let notify = changed.clone();
-        let _listener = handle
-            .with_chitchat(|chitchat| {
-                let notify = notify.clone();
-                chitchat.subscribe_event(METADATA_KEY, move |_| notify.notify_one())
-            })
-            .await;
-        let mut tick = tokio::time::interval(self.config.interval);
-        // Stay aligned with chitchat's own rounds, so that both wake the process only once.
-        tick.set_missed_tick_behavior(MissedTickBehavior::Skip);
+        let _listener = handle.with_chitchat(|chitchat| notify_of_metadata(chitchat, Arc::clone(&changed))).await;
+        let mut timer = RoundTimer::new(self.config.interval, Instant::now());
         let mut terminated = std::pin::pin!(handle.termination_watcher());
         let (mut news, mut read_next) = (true, Instant::now());
         loop {
             let mut is_round = false;
+            let next_round = timer.plan(membership.rounds_to_sleep());
             tokio::select! {
                 end = interruption(&self.handover, drain) => return Err(self.stop(handle, end, drain).await),
                 ended = &mut terminated => return Err(IncarnationEnd::Broken(match ended {
@@ -155,7 +151,7 @@ impl GossipRunner {
                 },
                 () = changed.notified() => {}
                 () = tokio::time::sleep_until(read_next), if news => {}
-                _ = tick.tick() => {
+                () = tokio::time::sleep_until(next_round) => {
                     is_round = true;
                     own.refresh(membership.is_suspected(own.envelope.revision))?;
                     // This also restores values that another member has overwritten.
@@ -164,6 +160,9 @@ impl GossipRunner {
                     }
                 }
             }
+            if timer.is_late(Instant::now()) {
+                membership.note_starvation(Instant::now());
+            }
             news = Instant::now() < read_next && !(is_round && membership.has_neighbors());
             if !news {
                 self.read(&handle, &mut membership).await;
@@ -171,12 +170,12 @@ impl GossipRunner {
                 read_next = Instant::now() + pace.read_pause();
             }
             if is_round {
-                self.exchange(&handle, &membership.round(Instant::now()));
+                let now = Instant::now();
+                self.exchange(&handle, &membership.round(timer.advance(now), now));
             }
-            membership
-                .take_messages()
-                .into_iter()
-                .for_each(|(to, message)| self.transport.send(to, message.into_bytes()));
+            for (to, message) in membership.take_messages() {
+                self.transport.send(to, message.into_bytes());
+            }
         }
     }
 
@@ -268,6 +267,11 @@ impl GossipRunner {
             extra_liveness_predicate: None,
         }
     }
+}
+
+/// Notifies of each new value of any member's metadata, until the result is dropped.
+fn notify_of_metadata(chitchat: &Chitchat, changed: Arc<Notify>) -> ListenerHandle {
+    chitchat.subscribe_event(METADATA_KEY, move |_| changed.notify_one())
 }
 
 /// Writes this node's values to chitchat's state. Returns whether it had others.

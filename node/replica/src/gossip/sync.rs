@@ -78,6 +78,10 @@ impl DirectorySync {
         }
     }
 
+    pub(super) fn has_requests(&self) -> bool {
+        !self.requested.is_empty()
+    }
+
     pub(super) fn repeat_requests(&mut self, directory: &Directory, now: Instant) {
         let mut due: HashMap<SocketAddr, Vec<Item>> = HashMap::new();
         self.requested.retain(|id, request| {

@@ -55,6 +55,30 @@ async fn traffic_does_not_grow_with_the_mesh_and_stays_in_the_zones() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_calm_peer_sends_under_three_messages_a_second() {
+    let _cores = reserve_cores(1);
+    let nodes = settled(SIZE).await;
+    let idle = nodes.traffic(sleep(seconds(20))).await;
+    assert!(idle.messages < 3.0, "{idle:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_keeps_falling_silent_is_soon_no_longer_suspected() {
+    let _cores = reserve_cores(1);
+    let nodes = settled(SIZE).await;
+    let mut refutations = Vec::new();
+    for _ in 0..5 {
+        let before = nodes.members(1).node(&name(5)).unwrap().last_change;
+        nodes.network.drop_if(|from, to| from == 5 || to == 5);
+        sleep(Duration::from_millis(4500)).await;
+        nodes.network.drop_if(|_, _| false);
+        sleep(seconds(4)).await;
+        refutations.push(nodes.members(1).node(&name(5)).unwrap().last_change != before);
+    }
+    assert!(refutations[0] && refutations[2..] == [false; 3], "{refutations:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn all_learn_of_a_drain_a_leader_and_its_head() {
     let _cores = reserve_cores(1);
     let nodes = settled(SIZE).await;

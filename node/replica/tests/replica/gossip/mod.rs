@@ -51,6 +51,25 @@ async fn five_nodes_converge_and_see_a_change_and_a_death() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_node_that_was_stopped_takes_nobody_for_dead() {
+    let nodes = Nodes::start(3);
+    nodes.converge(CONVERGENCE).await;
+    tokio::time::sleep(Duration::from_secs(3)).await;
+    // All nodes miss their rounds, and their first messages afterwards are lost.
+    nodes.network.drop_if(|_, _| true);
+    tokio::time::advance(Duration::from_secs(10)).await;
+    for step in 0..100 {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        assert_eq!([1, 2, 3].map(|node| nodes.alive(node)), [3; 3], "step {step}");
+        if step == 10 {
+            nodes.network.drop_if(|_, _| false);
+        }
+    }
+    nodes.kill(3);
+    nodes.converge(Duration::from_secs(4)).await;
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_node_that_comes_back_is_one_member_more_and_the_newest_counts() {
     let mut nodes = Nodes::start(3);
     nodes.converge(CONVERGENCE).await;
