@@ -34,6 +34,11 @@ const NON_EXHAUSTIVE: &[&str] = &[
     "admin.v1.WatchCallsResponse",
     "observe.v1.DetailedWatchRequest",
     "observe.v1.DetailedWatchResponse",
+    "replication.v1.FollowRequest",
+    "replication.v1.FollowResponse",
+    "replication.v1.PackedDelta",
+    "replication.v1.Redirect",
+    "replication.v1.SealedAck",
 ];
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -9,6 +9,7 @@
 
 #![deny(unreachable_pub)]
 
+mod ack_seal;
 pub mod admin_messages;
 mod commit;
 mod compat;
@@ -18,6 +19,7 @@ mod signed_header;
 mod snapshot;
 mod stream;
 
+pub use ack_seal::AckSeal;
 pub use commit::{Commit, CommitError, head_id_from_proto, head_id_to_proto, key_from_proto, key_to_proto};
 #[doc(hidden)]
 pub use compat::*;

@@ -1,21 +1,26 @@
 //! The follower's state machine: it chooses a sync source, detects stalls, requests full snapshots, and backs off from
 //! sources whose streams failed.
 
+mod redirects;
+
 use std::time::{Duration, Instant};
 
+use self::redirects::{RELAY_LAG, Redirect, Redirects};
 use super::source::{BACKOFF_MAX, Source, SourceBackoff, choose_source};
 use super::{AppliedState, OfferRejection, Outcome};
 use crate::snapshot::SnapshotId;
 
-/// A source that is silent for this long is considered dead. It sends six heartbeats in that time.
+/// A source that is silent for this long is considered dead. It sends three heartbeats in that time.
 pub const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
 /// A source that makes no progress for this long is abandoned, if another peer claims to be ahead.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// The shorter stall timeout for the leader, which normally delivers an update before gossip announces it. If gossip
 /// was first and the leader delivers nothing for this long, it may be unreachable, so a peer that is ahead is used.
 pub(super) const LEADER_STALL_TIMEOUT: Duration = Duration::from_millis(150);
-/// The interval at which the source is reconsidered, in addition to when gossip changes.
+/// The interval at which the source is reconsidered while another is ahead, in addition to when gossip changes.
 const RECONSIDER_EVERY: Duration = Duration::from_secs(1);
+/// The interval at which the source is reconsidered while nothing speaks against it.
+const RECONSIDER_WHEN_IDLE: Duration = Duration::from_secs(60);
 /// The maximum number of full snapshots requested on one stream.
 const MAX_RESENDS: u32 = 3;
 
@@ -78,8 +83,10 @@ struct Stream<N> {
     worked: bool,
     /// The source sent the state that is already applied, which confirms that state.
     same: bool,
-    /// The source was followed as the leader, not because it claimed to be ahead.
+    /// The source was followed as the leader or as its relay, not because it claimed to be ahead.
     led: bool,
+    /// Set if the source is a relay.
+    redirect: Option<Redirect<N>>,
     /// The source accepted the stream.
     opened: bool,
     resends: u32,
@@ -94,12 +101,13 @@ struct Stream<N> {
 pub struct Follow<N> {
     backoff: SourceBackoff<N>,
     want_full: bool,
+    redirects: Redirects<N>,
     stream: Option<Stream<N>>,
 }
 
 impl<N> Default for Follow<N> {
     fn default() -> Self {
-        Follow { backoff: SourceBackoff::default(), want_full: false, stream: None }
+        Follow { backoff: SourceBackoff::default(), want_full: false, redirects: Redirects::default(), stream: None }
     }
 }
 
@@ -107,7 +115,24 @@ impl<N: Ord + Clone> Follow<N> {
     /// Chooses the next source. Returns `None` if no peer has anything newer, or all that do are in backoff. `entropy`
     /// is random.
     pub fn pick(&self, held: &AppliedState, sources: &Sources<'_, N>, now: Instant, entropy: u64) -> Option<N> {
-        self.choose(held, sources, now, entropy, None)
+        self.redirects.relay(sources).cloned().or_else(|| self.choose(held, sources, now, entropy, None))
+    }
+
+    /// Records that the current source, which is the leader, has named a relay. The relay is the next source.
+    pub fn redirected(&mut self, relay: N) {
+        if let Some(stream) = &self.stream {
+            self.redirects.set(stream.source.clone(), relay);
+        }
+    }
+
+    /// Whether the current source is a relay.
+    pub fn is_relayed(&self) -> bool {
+        self.stream.as_ref().is_some_and(|stream| stream.redirect.is_some())
+    }
+
+    /// The time before which the leader must not redirect this peer, because relays have failed it.
+    pub fn declines_redirects_until(&self) -> Option<Instant> {
+        self.redirects.declined_until
     }
 
     /// The time at which the next backoff ends.
@@ -122,6 +147,7 @@ impl<N: Ord + Clone> Follow<N> {
 
     /// A stream to `source` is being opened.
     pub fn begin(&mut self, source: N, now: Instant) {
+        let redirect = self.redirects.begin(&source, now);
         self.stream = Some(Stream {
             source,
             begun: now,
@@ -129,7 +155,8 @@ impl<N: Ord + Clone> Follow<N> {
             applying: false,
             worked: false,
             same: false,
-            led: false,
+            led: redirect.is_some(),
+            redirect,
             opened: false,
             resends: 0,
             ahead_since: None,
@@ -145,7 +172,7 @@ impl<N: Ord + Clone> Follow<N> {
     }
 
     /// Decides whether to switch to the leader, or to a peer that is ahead while the current source (even the leader)
-    /// is stalled.
+    /// is stalled. A relay is kept for as long as it keeps up with the leader.
     pub fn reconsider(
         &mut self,
         held: &AppliedState,
@@ -153,6 +180,9 @@ impl<N: Ord + Clone> Follow<N> {
         now: Instant,
         entropy: u64,
     ) -> SourceDecision {
+        if let Some(decision) = self.stream.as_mut().and_then(|stream| stream.reconsider_relay(held, sources, now)) {
+            return decision;
+        }
         let Some(stream) = &self.stream else { return SourceDecision::Leave(SyncEnd::Switched) };
         if sources.peers.iter().all(|(node, _)| **node != stream.source) {
             return SourceDecision::Leave(SyncEnd::Switched);
@@ -181,7 +211,8 @@ impl<N: Ord + Clone> Follow<N> {
             }
             None => {
                 stream.ahead_since = None;
-                SourceDecision::Until(again)
+                // Besides gossip, only the end of a backoff can make another source better.
+                SourceDecision::Until(self.backoff.next_retry(now).unwrap_or(now + RECONSIDER_WHEN_IDLE))
             }
         }
     }
@@ -251,6 +282,9 @@ impl<N: Ord + Clone> Follow<N> {
     /// Records the end of the stream. `jitter` is random.
     pub fn ended(&mut self, end: SyncEnd, now: Instant, jitter: u64) {
         let Some(stream) = self.stream.take() else { return };
+        if stream.redirect.is_some() {
+            self.redirects.ended(end, stream.begun, now);
+        }
         if stream.worked || stream.same {
             self.want_full = false;
         }
@@ -294,7 +328,29 @@ impl<N: Ord + Clone> Follow<N> {
     }
 }
 
-impl<N> Stream<N> {
+impl<N: PartialEq> Stream<N> {
+    /// Decides whether to keep a relay. Returns `None` if the source is none.
+    fn reconsider_relay(
+        &mut self,
+        held: &AppliedState,
+        sources: &Sources<'_, N>,
+        now: Instant,
+    ) -> Option<SourceDecision> {
+        let redirect = self.redirect.as_mut()?;
+        if !redirect.is_valid(sources) {
+            return Some(SourceDecision::Leave(SyncEnd::Switched));
+        }
+        let deadline = match redirect.behind_since(held.id, sources, now) {
+            None => now + RECONSIDER_WHEN_IDLE,
+            // The delay may be this peer's own, or that of a full snapshot.
+            Some(since) if self.applying || self.transfer.is_some() || !self.worked => {
+                self.stalled_at(now).max(since + RELAY_LAG)
+            }
+            Some(since) => since + RELAY_LAG,
+        };
+        Some(if deadline <= now { SourceDecision::Leave(SyncEnd::Useless) } else { SourceDecision::Until(deadline) })
+    }
+
     /// The time at which the stream counts as stalled. It is deferred while this peer is applying an update.
     fn stalled_at(&self, now: Instant) -> Instant {
         if self.applying { now + STALL_TIMEOUT } else { self.last + STALL_TIMEOUT }

@@ -3,26 +3,34 @@
 //! - [`Replica`] validates each offered snapshot header, and orders the steps: fence, crash marker, apply, persist.
 //! - [`Follow`] chooses a sync source, requests full snapshots, and backs off from failing sources.
 //! - [`FollowerState`] and [`SnapshotSlots`] decide what a follower is sent, and limit concurrent snapshot transfers.
+//! - [`Relays`] spreads the followers of a large mesh over relays, and [`CommitPace`] limits its rate of commits.
+//! - [`AddressHistory`] tells which followers must have a new strict pod before it starts.
 //! - [`Election`] handles the lease, stepping down, and the epoch of a term.
 //! - [`Suspects`] counts crashes during an apply, and quarantines the resources that cause them.
 //!
 //! `tests/simulation` runs all of them under injected faults.
 
+mod address_history;
 mod apply;
 mod election;
 mod follow;
+mod pace;
 mod quarantine;
+mod relays;
 mod serve;
 mod source;
 
 #[doc(hidden)]
 pub use crate::compat::replica::*;
+pub use address_history::AddressHistory;
 pub use apply::{OfferRejection, Offered, Outcome, Replica, ReplicaAction, ReplicaEvent, Roots};
 pub use election::{
     DIRECTORY_TIMES, Election, KUBERNETES_TIMES, LeaseAction, LeaseRecord, LeaseTimes, first_rev, next_epoch,
 };
 pub use follow::{Follow, SILENCE_TIMEOUT, STALL_TIMEOUT, SourceDecision, Sources, SyncEnd, SyncStep};
+pub use pace::{CommitPace, commit_interval};
 pub use quarantine::{CrashOutcome, ResourceFingerprint, Suspects};
+pub use relays::{DEFAULT_RELAYS, MAX_RELAYED, Relays};
 pub use serve::{FollowerState, MAX_SNAPSHOTS, MAX_WAITING, Serve, SlotDecision, SnapshotSlots};
 pub use source::{Source, SourceBackoff, choose_source};
 

@@ -35,15 +35,19 @@ impl AddressPlans {
     }
 }
 
+/// Whether an address is one of the first two of the node's range that begins at `first`. Pod networks give the two to the
+/// node's tunnel device and bridge.
+pub(crate) fn is_reserved(first: IpAddr, address: IpAddr) -> bool {
+    IpNet::from(first).supernet().is_some_and(|pair| pair.contains(&address))
+}
+
 impl Table {
-    /// Whether only a pod or a Service can have this address. The first two addresses of a node's range do not count,
-    /// because pod networks give them to the node's tunnel device and bridge.
+    /// Whether only a pod or a Service can have this address. The first two addresses of a node's range do not count.
     pub fn is_in_cluster_range(&self, address: IpAddr) -> bool {
         let mut enclosing = std::iter::successors(Some(IpNet::from(address)), IpNet::supernet);
         enclosing.any(|range| {
             let Some(owner) = self.address_plan.ranges.get((range.network(), range.prefix_len())) else { return false };
-            let first_two = IpNet::from(range.network()).supernet();
-            owner.name.is_empty() || !first_two.is_some_and(|pair| pair.contains(&address))
+            owner.name.is_empty() || !is_reserved(range.network(), address)
         })
     }
 

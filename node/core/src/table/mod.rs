@@ -3,7 +3,7 @@
 
 mod action;
 mod address_claims;
-mod address_plan;
+pub(crate) mod address_plan;
 mod admitted;
 mod ambient;
 mod applied;

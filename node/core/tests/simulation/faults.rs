@@ -5,6 +5,7 @@ use meshgate_core::snapshot::SnapshotId;
 
 use crate::model::{Content, Disk, Head, NEW_FEATURE, Node, POISON, State, UNKNOWN_FIELD, pair, sign};
 use crate::peer::{Frame, NodeMetadata, Peer, Request};
+use crate::relays::Relaying;
 use crate::world::{Event, World};
 
 /// Keys that objects have.
@@ -257,7 +258,10 @@ impl World {
         let to = self.somebody();
         if asks < 4 && to != node && self.rng.chance(100) {
             let id = self.open(node, to);
-            self.send_up(id, Request::Hello { held: SnapshotId::default(), full: true });
+            // It also becomes a relay, by claiming to have caught up.
+            let relaying = Relaying { offers: true, ..Relaying::default() };
+            self.send_up(id, Request::Hello { held: SnapshotId::default(), full: true, relaying });
+            self.send_up(id, Request::Ack(SnapshotId { epoch: u64::MAX, rev: 0 }));
         }
     }
 
@@ -266,7 +270,7 @@ impl World {
         let held = match request {
             Request::Hello { held, .. } => *held,
             Request::Resend => SnapshotId::default(),
-            Request::Ack(_) => return,
+            Request::Ack(_) | Request::Relayed { .. } => return,
             Request::Closed => return self.close_server(id, false),
         };
         let server = self.streams.get(&id).map(|stream| stream.server);

@@ -7,7 +7,10 @@
 //! - no honest source is blamed for invalid data;
 //! - no peer sends more than [`meshgate_core::replica::MAX_SNAPSHOTS`] full snapshots at once;
 //! - after the faults end, all peers converge on the declared state within [`CONVERGES`], a later edit reaches all of
-//!   them within [`EDIT_CONVERGES`], disks match memory, and alarms are off.
+//!   them within [`EDIT_CONVERGES`], disks match memory, and alarms are off;
+//! - the leader then has every peer's acknowledgement within [`ACKS_ARRIVE`], unless a liar is in the mesh.
+//!
+//! The leader has up to three relays, so that most meshes use them. Peers of an older version neither are nor follow one.
 //!
 //! `MESHGATE_SIM_SEED=7` replays one seed (`MESHGATE_SIM_TRACE=1` prints every event). `MESHGATE_SIM_SEEDS=100000` runs
 //! that many seeds, starting at `MESHGATE_SIM_FROM` and for at most `MESHGATE_SIM_SECONDS`.
@@ -19,6 +22,8 @@ mod faults;
 mod lead;
 mod model;
 mod peer;
+mod pod_starts;
+mod relays;
 mod sync;
 mod world;
 
@@ -37,6 +42,9 @@ const SEEDS: u64 = 300;
 const CONVERGES: [u64; 2] = [15_000_000, 75_000_000];
 /// From an edit in a healthy mesh until all have it.
 const EDIT_CONVERGES: [u64; 2] = [1_500_000, 15_000_000];
+
+/// From the time that all peers have an edit until the leader knows that.
+const ACKS_ARRIVE: u64 = 2_000_000;
 
 /// The number of seeds with a member that keeps claiming to be far ahead but delivers nothing.
 const SILENT_SEEDS: u64 = 12;
@@ -83,6 +91,7 @@ struct Report {
     peers: usize,
     liar: bool,
     applies: u64,
+    redirects: u64,
     /// From the heal until all agreed, microseconds.
     converged: u64,
     edit_converged: u64,
@@ -120,7 +129,13 @@ fn play(mut world: World, rest: u64, within: Option<u64>) -> Report {
     let edit_converged = until_all_agree(&mut world, within.unwrap_or(EDIT_CONVERGES[usize::from(liar)]));
     run_for(&mut world, 100_000);
     world.end_is_consistent();
-    Report { seed: world.seed, peers: world.peers.len(), liar, applies: world.applies, converged, edit_converged }
+    let deadline = world.now + ACKS_ARRIVE;
+    while !liar && !world.leader_has_all_acks() {
+        world.check(world.now < deadline, || "the leader lacks an acknowledgement".to_owned());
+        run_for(&mut world, 20_000);
+    }
+    let World { seed, applies, redirects, .. } = world;
+    Report { seed, peers: world.peers.len(), liar, applies, redirects, converged, edit_converged }
 }
 
 fn run_for(world: &mut World, time: u64) {
@@ -212,7 +227,9 @@ fn a_member_that_only_says_that_it_is_ahead_keeps_nobody_from_the_leader() {
 fn summarize(reports: &[Report], took: Duration) {
     let applies: u64 = reports.iter().map(|report| report.applies).sum();
     let peers: usize = reports.iter().map(|report| report.peers).sum();
-    println!("{} seeds held, {peers} peers, {applies} applies, in {took:.1?}", reports.len());
+    let redirects: u64 = reports.iter().map(|report| report.redirects).sum();
+    assert!(redirects > 0 || reports.len() < 20, "no follower was redirected");
+    println!("{} seeds held, {peers} peers, {applies} applies, {redirects} redirects, in {took:.1?}", reports.len());
     for liar in [false, true] {
         for (what, of) in
             [("heal", (|report| report.converged) as fn(&Report) -> u64), ("edit", |report| report.edit_converged)]

@@ -3,12 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use meshgate_core::replica::{
-    CrashOutcome, Election, Follow, FollowerState, Offered, Outcome, Replica, ReplicaAction, ReplicaEvent as Done,
-    ResourceFingerprint, SnapshotSlots, Suspects,
+    CrashOutcome, Election, Follow, FollowerState, Offered, Outcome, Relays, Replica, ReplicaAction,
+    ReplicaEvent as Done, ResourceFingerprint, SnapshotSlots, Suspects,
 };
 use meshgate_core::snapshot::SnapshotId;
 
 use crate::model::{Change, Content, Disk, Head, Node, POISON, State, decode, pair, verify};
+use crate::relays::{Relaying, Ticket};
 use crate::world::{Event, World};
 
 /// Deltas that are kept for followers.
@@ -46,15 +47,25 @@ pub enum Frame {
     Chunk,
     End { head: Head, state: State },
     Announce,
+    Redirect { relay: Node, ticket: Ticket },
     Closed,
 }
 
 /// From follower to server.
 #[derive(Clone, Debug)]
 pub enum Request {
-    Hello { held: SnapshotId, full: bool },
+    Hello {
+        held: SnapshotId,
+        full: bool,
+        relaying: Relaying,
+    },
     Resend,
     Ack(SnapshotId),
+    /// From a relay: the acknowledgement of the follower with this ticket number, or that it has left.
+    Relayed {
+        number: u64,
+        ack: Option<SnapshotId>,
+    },
     Closed,
 }
 
@@ -77,6 +88,9 @@ pub struct Stream {
     pub announced_at: u64,
     pub taken_at: u64,
     pub acked: SnapshotId,
+    pub accepts_redirect: bool,
+    /// Set if the server is the follower's relay.
+    pub ticket: Option<Ticket>,
 }
 
 /// An offer that the replica is processing.
@@ -117,6 +131,12 @@ pub struct Process {
     pub work: Option<Work>,
     pub follow: Follow<Node>,
     pub following: Option<u64>,
+    /// Its place at its current or next relay.
+    pub ticket: Option<Ticket>,
+    pub failed_relay: Option<u64>,
+    pub relays: Relays<Node, Node>,
+    /// By follower: its newest stream, and what it has acknowledged.
+    pub acks: BTreeMap<Node, (u64, SnapshotId)>,
     pub heard_at: u64,
     pub turns: SnapshotSlots<u64>,
     pub view: BTreeMap<Node, (NodeMetadata, u64)>,
@@ -242,6 +262,10 @@ impl World {
             work: None,
             follow: Follow::default(),
             following: None,
+            ticket: None,
+            failed_relay: None,
+            relays: Relays::new((self.seed % 4) as usize),
+            acks: BTreeMap::new(),
             heard_at: 0,
             turns: SnapshotSlots::default(),
             view: BTreeMap::new(),

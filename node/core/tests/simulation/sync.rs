@@ -10,12 +10,13 @@ use meshgate_core::snapshot::SnapshotId;
 
 use crate::model::{Content, Head, Node, verify};
 use crate::peer::{Frame, NodeMetadata, Request, Stream};
+use crate::relays::Ticket;
 use crate::world::World;
 
 /// A member that is silent for this long is considered dead.
 const DEAD_AFTER: u64 = 4_000_000;
 /// The heartbeat interval of a stream.
-const ANNOUNCE_EVERY: u64 = 500_000;
+const ANNOUNCE_EVERY: u64 = 1_000_000;
 /// A follower that reads no frame for this long is disconnected.
 const STALL: u64 = 15_000_000;
 /// The timeout of a whole transfer.
@@ -67,7 +68,11 @@ impl World {
             process.following = Some(id);
         }
         self.note(|| format!("peer {node} follows {source} by stream {id}, has {}, full: {full}", held.id));
-        self.send_up(id, Request::Hello { held: held.id, full });
+        let relaying = self.relaying(node, leader == Some(source));
+        self.send_up(id, Request::Hello { held: held.id, full, relaying });
+        if held.id > SnapshotId::default() {
+            self.send_up(id, Request::Ack(held.id));
+        }
     }
 
     pub fn open(&mut self, follower: Node, server: Node) -> u64 {
@@ -88,6 +93,8 @@ impl World {
             announced_at: self.now,
             taken_at: self.now,
             acked: SnapshotId::default(),
+            accepts_redirect: false,
+            ticket: None,
         };
         self.streams.insert(id, stream);
         id
@@ -106,6 +113,7 @@ impl World {
             stream.inbox.clear();
         }
         self.send_up(id, Request::Closed);
+        self.stream_ended(node, id, end);
     }
 
     /// Handles the end of a peer's process. With `word`, its kernel notifies the other ends.
@@ -132,6 +140,8 @@ impl World {
             self.peers[server].sending -= 1;
         }
         let moved = self.process(server).is_some_and(|process| process.turns.leave(&id));
+        self.process(server).into_iter().for_each(|process| process.relays.remove(id));
+        self.pass_on(id, None);
         if word {
             self.send_down(id, Frame::Closed);
         }
@@ -178,6 +188,12 @@ impl World {
             let held = process.owner.held().id;
             match frame {
                 Frame::Announce => {}
+                Frame::Redirect { relay, ticket } => {
+                    process.follow.redirected(relay);
+                    self.leave(node, id, SyncEnd::Switched, jitter);
+                    self.process(node).into_iter().for_each(|process| process.ticket = Some(ticket));
+                    self.follow(node);
+                }
                 Frame::Closed => self.leave(node, id, SyncEnd::Broken, jitter),
                 Frame::Start { head } if verify(&head) => process.follow.transfer(head.id > held, clock + longest),
                 Frame::Start { .. } => self.leave(node, id, SyncEnd::False { ask_full: false }, jitter),
@@ -235,8 +251,11 @@ impl World {
             return self.lie(id, &request);
         }
         match request {
-            Request::Hello { held, full } => {
+            Request::Hello { held, full, relaying } => {
                 stream.serving = Some(FollowerState::new(held, full));
+                if !self.admit(id, relaying) {
+                    return self.close_server(id, true);
+                }
                 self.serve(id);
                 // Respond even if there is nothing to send yet.
                 if self.streams.get(&id).is_some_and(|stream| stream.down.is_empty() && !stream.server_gone) {
@@ -255,7 +274,9 @@ impl World {
                 let told =
                     self.peers[follower].liar || self.signed.contains_key(&head) || head == SnapshotId::default();
                 self.check(told, || format!("peer {server} (at {held}) is acknowledged {head}, which never was"));
+                self.acknowledged(id, head);
             }
+            Request::Relayed { number, ack } => self.relayed(Ticket { stream: id, number }, server, ack),
             Request::Closed => return self.close_server(id, false),
         }
         self.serve(id);
@@ -286,7 +307,11 @@ impl World {
         let Some(process) = &self.peers[server].process else { return };
         let Some(head) = process.head else { return self.announce(id) };
         match serving.next(head.id) {
-            Serve::Nothing => self.announce(id),
+            Serve::Nothing => {
+                if !self.redirect(id) {
+                    self.announce(id);
+                }
+            }
             Serve::Delta => match self.delta(server, serving.sent()) {
                 Some(frame) => {
                     if let Some(serving) = self.streams.get_mut(&id).and_then(|stream| stream.serving.as_mut()) {
@@ -310,6 +335,9 @@ impl World {
 
     fn ask_turn(&mut self, id: u64, server: Node) {
         let now = self.now;
+        if self.redirect(id) {
+            return;
+        }
         // A node has one place in the queue: its newer stream replaces the older one.
         let Some(follower) = self.streams.get(&id).map(|stream| stream.follower) else { return };
         let of_node = |one: &Stream| (one.server, one.follower) == (server, follower) && !one.server_gone;

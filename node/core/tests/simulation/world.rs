@@ -86,6 +86,7 @@ pub struct World {
     /// Events are printed as they happen.
     loud: bool,
     pub applies: u64,
+    pub redirects: u64,
 }
 
 impl World {
@@ -115,6 +116,7 @@ impl World {
             trace: None,
             loud: std::env::var_os("MESHGATE_SIM_TRACE").is_some(),
             applies: 0,
+            redirects: 0,
         }
     }
 

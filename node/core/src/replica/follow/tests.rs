@@ -203,3 +203,60 @@ fn deltas_from_elsewhere_are_put_up_with_for_a_while() {
     assert!(follow.want_full());
     assert_eq!(follow.pick(&own(4), &sources(None, false), now, 0), Some("b"), "a is avoided");
 }
+
+/// `a` leads and has redirected this peer to `b`, which has delivered an update.
+fn relayed(now: Instant) -> Follow<&'static str> {
+    let mut follow = Follow::default();
+    redirect(&mut follow, now);
+    follow.judged(&Outcome::Applied, now);
+    follow
+}
+
+fn redirect(follow: &mut Follow<&'static str>, now: Instant) {
+    follow.begin("a", now);
+    follow.redirected("b");
+    follow.ended(SyncEnd::Switched, now, 0);
+    assert_eq!(follow.pick(&own(5), &announcing(5, 5), now, 0), Some("b"));
+    follow.begin("b", now);
+    assert!(follow.is_relayed());
+}
+
+/// The leader `a` and the member `c` announce these revisions.
+fn announcing(leader: u64, other: u64) -> Sources<'static, &'static str> {
+    Sources { leader: Some(&"a"), peers: vec![(&"a", own(leader).id), (&"b", own(5).id), (&"c", own(other).id)] }
+}
+
+#[test]
+fn a_relay_that_makes_progress_but_stays_behind_is_left() {
+    let now = Instant::now();
+    let mut follow = relayed(now);
+    assert_eq!(follow.reconsider(&own(5), &announcing(9, 5), now, 0), SourceDecision::Until(now + RELAY_LAG));
+    follow.judged(&Outcome::Applied, now + RELAY_LAG);
+    let late = follow.clone().reconsider(&own(8), &announcing(12, 5), now + RELAY_LAG, 0);
+    assert_eq!(late, SourceDecision::Leave(SyncEnd::Useless));
+    let in_time = follow.reconsider(&own(9), &announcing(12, 5), now + RELAY_LAG, 0);
+    assert_eq!(in_time, SourceDecision::Until(now + 2 * RELAY_LAG));
+}
+
+#[test]
+fn only_the_leader_can_take_a_follower_from_its_relay() {
+    let now = Instant::now();
+    let mut follow = relayed(now);
+    for now in [now, now + 10 * RELAY_LAG] {
+        assert!(matches!(follow.reconsider(&own(5), &announcing(5, 999), now, 0), SourceDecision::Until(_)));
+    }
+    let new_leader = Sources { leader: Some(&"c"), ..announcing(5, 5) };
+    assert_eq!(follow.reconsider(&own(5), &new_leader, now, 0), SourceDecision::Leave(SyncEnd::Switched));
+}
+
+#[test]
+fn a_follower_that_relays_keep_failing_stays_with_the_leader() {
+    let now = Instant::now();
+    let mut follow = Follow::default();
+    for declined in [None, Some(now + redirects::DIRECT_FOR)] {
+        redirect(&mut follow, now);
+        follow.ended(SyncEnd::Broken, now, 0);
+        assert_eq!(follow.pick(&own(5), &announcing(5, 5), now, 0), Some("a"));
+        assert_eq!(follow.declines_redirects_until(), declined);
+    }
+}

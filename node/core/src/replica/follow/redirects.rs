@@ -1,0 +1,90 @@
+//! The follower's side of relays: it goes where the leader redirects it, and returns if the relay fails or falls behind.
+
+use std::time::{Duration, Instant};
+
+use super::{Sources, SyncEnd};
+use crate::snapshot::SnapshotId;
+
+/// A relay is left if it has not delivered a snapshot version this long after the leader has announced it by gossip.
+pub(super) const RELAY_LAG: Duration = Duration::from_secs(1);
+/// A relay's stream that fails sooner than this counts towards [`MAX_FAILURES`].
+const STABLE_AFTER: Duration = Duration::from_secs(10);
+/// After this many failed redirects in a row, the follower stays with the leader for [`DIRECT_FOR`].
+const MAX_FAILURES: u32 = 2;
+pub(super) const DIRECT_FOR: Duration = Duration::from_secs(60);
+
+/// The leader's request to follow a relay.
+#[derive(Clone, Debug)]
+pub(super) struct Redirect<N> {
+    leader: N,
+    relay: N,
+    /// A version that the leader has announced and this peer lacks, with the time of the announcement.
+    awaited: Option<(SnapshotId, Instant)>,
+}
+
+impl<N: PartialEq> Redirect<N> {
+    /// Whether its leader still leads, and its relay is alive.
+    pub(super) fn is_valid(&self, sources: &Sources<'_, N>) -> bool {
+        sources.leader == Some(&self.leader) && sources.peers.iter().any(|(node, _)| **node == self.relay)
+    }
+
+    /// The time since which this peer has lacked a version that the leader has announced. Other members' announcements
+    /// do not count, so that a liar cannot drive every follower back to the leader.
+    pub(super) fn behind_since(&mut self, held: SnapshotId, sources: &Sources<'_, N>, now: Instant) -> Option<Instant> {
+        self.awaited.take_if(|(head, _)| *head <= held);
+        let announced = sources.peers.iter().find(|(node, head)| **node == self.leader && *head > held);
+        self.awaited = self.awaited.or(announced.map(|(_, head)| (*head, now)));
+        self.awaited.map(|(_, since)| since)
+    }
+}
+
+/// The next redirect, and how the last ones went.
+#[derive(Clone, Debug)]
+pub(super) struct Redirects<N> {
+    next: Option<Redirect<N>>,
+    failures: u32,
+    pub(super) declined_until: Option<Instant>,
+}
+
+impl<N> Default for Redirects<N> {
+    fn default() -> Self {
+        Redirects { next: None, failures: 0, declined_until: None }
+    }
+}
+
+impl<N: PartialEq> Redirects<N> {
+    pub(super) fn set(&mut self, leader: N, relay: N) {
+        self.next = Some(Redirect { leader, relay, awaited: None });
+    }
+
+    /// The relay to follow next.
+    pub(super) fn relay(&self, sources: &Sources<'_, N>) -> Option<&N> {
+        self.next.as_ref().filter(|redirect| redirect.is_valid(sources)).map(|redirect| &redirect.relay)
+    }
+
+    /// Uses up the redirect. Returns it if the stream that begins goes to its relay.
+    pub(super) fn begin(&mut self, source: &N, now: Instant) -> Option<Redirect<N>> {
+        let redirect = self.next.take()?;
+        // Gossip does not know the relay as alive.
+        if redirect.leader == *source {
+            self.fail(now);
+        }
+        (redirect.relay == *source).then_some(redirect)
+    }
+
+    /// Records the end of a relay's stream.
+    pub(super) fn ended(&mut self, end: SyncEnd, begun: Instant, now: Instant) {
+        if now >= begun + STABLE_AFTER {
+            self.failures = 0;
+        } else if end != SyncEnd::Switched {
+            self.fail(now);
+        }
+    }
+
+    fn fail(&mut self, now: Instant) {
+        self.failures += 1;
+        if self.failures >= MAX_FAILURES {
+            self.declined_until = Some(now + DIRECT_FOR);
+        }
+    }
+}

@@ -1,0 +1,62 @@
+//! The pace of commits. Every peer receives, applies and acknowledges each commit, so a large mesh gets fewer and larger ones.
+
+use std::time::{Duration, Instant};
+
+/// The interval for each peer. A mesh then applies at most 10,000 commits a second in all.
+const INTERVAL_EACH: Duration = Duration::from_micros(100);
+const MAX_INTERVAL: Duration = Duration::from_millis(500);
+/// After a quiet time, this many commits may follow each other without a pause.
+const BURST: u32 = 4;
+
+/// The average time between two commits, at the least, in a mesh of this many peers.
+pub fn commit_interval(peers: usize) -> Duration {
+    INTERVAL_EACH.saturating_mul(u32::try_from(peers).unwrap_or(u32::MAX)).min(MAX_INTERVAL)
+}
+
+/// Limits the rate of a leader's commits, as a token bucket.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CommitPace {
+    /// The time at which the bucket is full again.
+    full_at: Option<Instant>,
+    interval: Duration,
+}
+
+impl CommitPace {
+    /// Records a commit to a mesh of this many peers.
+    pub fn record(&mut self, peers: usize, now: Instant) {
+        self.interval = commit_interval(peers);
+        self.full_at = Some(self.full_at.map_or(now, |at| at.max(now)) + self.interval);
+    }
+
+    /// How long the next commit must wait.
+    pub fn pause(&self, now: Instant) -> Duration {
+        let until_full = self.full_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
+        until_full.saturating_sub(self.interval * (BURST - 1))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The pauses of a leader that always has something to commit.
+    fn pauses(pace: &mut CommitPace, peers: usize, now: &mut Instant) -> [u128; 6] {
+        [(); 6].map(|()| {
+            let pause = pace.pause(*now);
+            *now += pause;
+            pace.record(peers, *now);
+            pause.as_millis()
+        })
+    }
+
+    #[test]
+    fn only_a_busy_large_mesh_waits() {
+        for (peers, interval) in [(3, 0), (1000, 100), (5000, 500), (8000, 500)] {
+            let (mut pace, mut now) = (CommitPace::default(), Instant::now());
+            for _ in 0..2 {
+                assert_eq!(pauses(&mut pace, peers, &mut now), [0, 0, 0, 0, interval, interval], "{peers} peers");
+                now += MAX_INTERVAL * BURST;
+            }
+        }
+    }
+}
