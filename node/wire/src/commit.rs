@@ -1,7 +1,5 @@
 //! Commits, the deltas between two snapshots, and their protobuf form.
 
-use std::collections::BTreeMap;
-
 use bytes::Bytes;
 use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_proto::replication::Delta;
@@ -37,17 +35,6 @@ pub enum CommitError {
 }
 
 impl Commit {
-    /// Combines this commit with the one that follows it.
-    #[must_use]
-    pub fn merge(self, next: Commit) -> Commit {
-        let mut changes: BTreeMap<Key, Option<Bytes>> = BTreeMap::new();
-        for change in self.changes.into_iter().chain(next.changes) {
-            changes.insert(change.key, change.value);
-        }
-        let changes = changes.into_iter().map(|(key, value)| LeafChange { key, value }).collect();
-        Commit { head: next.head, base: self.base, changes }
-    }
-
     /// The size of its changes in bytes, for memory budgets.
     pub fn bytes(&self) -> usize {
         self.changes.iter().map(LeafChange::bytes).sum()

@@ -3,11 +3,13 @@
 
 #![allow(missing_docs)]
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
-use meshgate_core::snapshot::{ExtendedResource, Kind, Resource};
+use meshgate_core::snapshot::{ExtendedResource, Key, Kind, Resource};
 
 use crate::resource::append_needs;
-use crate::{DecodeError, decode_resource, encode_resource};
+use crate::{Commit, DecodeError, LeafChange, decode_resource, encode_resource};
 pub use crate::{HeaderSigner as HeadSigner, SignedHeader as SignedHead};
 
 pub mod answers {
@@ -37,4 +39,17 @@ pub fn decode(kind: Kind, value: &Bytes) -> Result<Resource, DecodeError> {
 
 pub fn decode_extended(kind: Kind, value: &Bytes) -> Result<ExtendedResource, DecodeError> {
     Ok(decode_resource(kind, value)?.to_released())
+}
+
+impl Commit {
+    /// Combines this commit with the one that follows it.
+    #[must_use]
+    pub fn merge(self, next: Commit) -> Commit {
+        let mut changes: BTreeMap<Key, Option<Bytes>> = BTreeMap::new();
+        for change in self.changes.into_iter().chain(next.changes) {
+            changes.insert(change.key, change.value);
+        }
+        let changes = changes.into_iter().map(|(key, value)| LeafChange { key, value }).collect();
+        Commit { head: next.head, base: self.base, changes }
+    }
 }

@@ -1,12 +1,13 @@
 //! Starts and stops the followers, and waits until they have a snapshot version.
 
 use std::collections::BTreeMap;
-use std::net::{Ipv4Addr, SocketAddr};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use anyhow::Context;
+use meshgate_core::replica::DEFAULT_RELAYS;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::MeshCa;
 use parking_lot::Mutex;
@@ -15,7 +16,7 @@ use serde_json::{Value, json};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
-use crate::follower::{Counts, Follower};
+use crate::follower::{Counts, Follower, Sources};
 
 /// The resolution of [`Command::Reach`].
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -29,8 +30,8 @@ type Head = (u64, u64);
 pub enum Command {
     /// Gives every follower this version, as if it had loaded it from its disk.
     Hold(Head),
-    /// Names the leader's replication address, which a gateway learns by gossip.
-    Follow(SocketAddr),
+    /// Names the leader and the possible relays.
+    Follow(Sources),
     /// Starts these nodes' followers, each as a new process would.
     Start(Vec<u32>),
     /// Stops these nodes' followers. They keep their versions.
@@ -45,27 +46,28 @@ pub enum Command {
 pub struct Fleet {
     followers: Vec<Arc<Follower>>,
     running: Mutex<BTreeMap<u32, JoinHandle<()>>>,
-    leader: watch::Sender<Option<SocketAddr>>,
+    sources: watch::Sender<Option<Arc<Sources>>>,
     counts: Arc<Counts>,
 }
 
 impl Fleet {
-    /// Issues the certificates. No follower runs yet.
+    /// Issues the certificates. No follower runs yet. As many followers stay with the leader as a real mesh has relays.
     pub fn new(ca: &MeshCa, nodes: u32, first_address: Ipv4Addr) -> anyhow::Result<Self> {
         let counts = Arc::<Counts>::default();
         let follower = |node: u32| {
             let address = Ipv4Addr::from_bits(first_address.to_bits() + node);
-            Follower::new(ca, &format!("node-{node}"), address.into(), Arc::clone(&counts)).map(Arc::new)
+            let is_direct = (node as usize) < DEFAULT_RELAYS;
+            Follower::new(ca, &format!("node-{node}"), address.into(), is_direct, Arc::clone(&counts)).map(Arc::new)
         };
         let followers = (0..nodes).map(follower).collect::<anyhow::Result<_>>()?;
-        Ok(Fleet { followers, running: Mutex::default(), leader: watch::Sender::new(None), counts })
+        Ok(Fleet { followers, running: Mutex::default(), sources: watch::Sender::new(None), counts })
     }
 
     /// Carries out a command.
     pub async fn run(&self, command: Command) -> anyhow::Result<()> {
         match command {
             Command::Hold((epoch, rev)) => self.followers.iter().for_each(|it| it.hold(SnapshotId { epoch, rev })),
-            Command::Follow(leader) => drop(self.leader.send_replace(Some(leader))),
+            Command::Follow(sources) => drop(self.sources.send_replace(Some(Arc::new(sources)))),
             Command::Start(nodes) => nodes.into_iter().try_for_each(|node| self.start(node))?,
             Command::Stop(nodes) => nodes.into_iter().for_each(|node| self.stop(node)),
             Command::Reach((epoch, rev)) => self.reach(SnapshotId { epoch, rev }).await,
@@ -84,7 +86,7 @@ impl Fleet {
     fn start(&self, node: u32) -> anyhow::Result<()> {
         let follower = self.followers.get(node as usize).with_context(|| format!("there is no node-{node}"))?;
         self.stop(node);
-        let task = tokio::spawn(Arc::clone(follower).run(self.leader.subscribe()));
+        let task = tokio::spawn(Arc::clone(follower).run(self.sources.subscribe()));
         self.running.lock().insert(node, task);
         Ok(())
     }

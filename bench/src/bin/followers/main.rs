@@ -1,6 +1,6 @@
 //! Thousands of light followers in one process, for `bench/large-cluster`.
 //!
-//! A light follower has its own node certificate, TLS connection and replication stream, so it costs the leader as much
+//! A light follower has its own node certificate, TLS connection and replication stream, so it costs its source as much
 //! as a gateway's stream does. It acknowledges each update, but neither verifies nor keeps it.
 
 mod fleet;

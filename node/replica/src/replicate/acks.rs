@@ -8,21 +8,23 @@ use std::time::{Duration, Instant};
 use meshgate_core::snapshot::{Key, SnapshotId};
 use meshgate_core::table::HeldResource;
 use meshgate_identity::{InstanceId, NodeName};
+use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::watch;
 
-use super::metrics::{Metrics, gauge};
 use super::types::{Applied, BindError, LiveReport};
 
 /// How long an acknowledgement waits for the edge to serve the applied table.
 const LIVE_WAIT: Duration = Duration::from_secs(1);
 
 /// Maximum tracked nodes. Beyond that, disconnected followers with the oldest streams are evicted first.
-const MAX_FOLLOWERS: usize = 4096;
+const MAX_FOLLOWERS: usize = 8192;
 
 /// A watcher reads all followers after each change, and each follower acknowledges each edit. With more than
 /// `FEW_FOLLOWERS`, a watcher therefore pauses for `BATCH_EACH` for each follower between two changes.
 const FEW_FOLLOWERS: u32 = 32;
 const BATCH_EACH: Duration = Duration::from_micros(20);
+/// The pause for each follower of a watcher for which no caller waits.
+const BACKGROUND_BATCH_EACH: Duration = Duration::from_micros(100);
 
 /// Maximum held resources, and bind errors, that one acknowledgement lists. `held_total` still counts all.
 pub(super) const MAX_NAMED: usize = 256;
@@ -85,6 +87,7 @@ pub type FollowerMap = BTreeMap<NodeName, Follower>;
 #[derive(Clone, Debug)]
 pub struct Followers {
     map: watch::Receiver<FollowerMap>,
+    connected: Gauge,
     /// The earliest time at which the next change is reported.
     not_before: Option<Instant>,
 }
@@ -93,6 +96,16 @@ impl Followers {
     /// Returns a copy of the current entries.
     pub fn snapshot(&self) -> FollowerMap {
         self.map.borrow().clone()
+    }
+
+    /// Reads the current entries without copying them. No acknowledgement is recorded meanwhile.
+    pub fn read<T>(&self, read: impl FnOnce(&FollowerMap) -> T) -> T {
+        read(&self.map.borrow())
+    }
+
+    /// The number of connected followers, including this peer and the followers of its relays.
+    pub fn connected(&self) -> usize {
+        usize::try_from(self.connected.get()).unwrap_or_default()
     }
 
     /// Whether a node has acknowledged this head or a later one.
@@ -110,14 +123,23 @@ impl Followers {
 
     /// Returns after the next change. The changes of many followers are batched.
     pub async fn changed(&mut self) {
+        self.changed_with_pause(BATCH_EACH).await;
+    }
+
+    /// Like [`Followers::changed`], with larger batches. It is for watchers that run all the time.
+    pub async fn changed_in_background(&mut self) {
+        self.changed_with_pause(BACKGROUND_BATCH_EACH).await;
+    }
+
+    async fn changed_with_pause(&mut self, each: Duration) {
         if let Some(at) = self.not_before {
             tokio::time::sleep_until(at.into()).await;
         }
         if self.map.changed().await.is_err() {
             std::future::pending::<()>().await;
         }
-        let followers = u32::try_from(self.map.borrow().len()).unwrap_or(u32::MAX);
-        self.not_before = (followers > FEW_FOLLOWERS).then(|| Instant::now() + BATCH_EACH * followers);
+        let followers = u32::try_from(self.connected()).unwrap_or(u32::MAX);
+        self.not_before = (followers > FEW_FOLLOWERS).then(|| Instant::now() + each * followers);
     }
 }
 
@@ -126,16 +148,17 @@ impl Followers {
 pub(super) struct FollowerRegistry {
     map: watch::Sender<FollowerMap>,
     sessions: AtomicU64,
-    metrics: Metrics,
+    /// The number of entries that are connected.
+    connected: Gauge,
 }
 
 impl FollowerRegistry {
-    pub(super) fn new(metrics: Metrics) -> Arc<Self> {
-        Arc::new(FollowerRegistry { map: watch::Sender::default(), sessions: AtomicU64::new(1), metrics })
+    pub(super) fn new(connected: Gauge) -> Arc<Self> {
+        Arc::new(FollowerRegistry { map: watch::Sender::default(), sessions: AtomicU64::new(1), connected })
     }
 
     pub(super) fn followers(&self) -> Followers {
-        Followers { map: self.map.subscribe(), not_before: None }
+        Followers { map: self.map.subscribe(), connected: self.connected.clone(), not_before: None }
     }
 
     /// Registers a new stream from `node`. When it closes, the entry stays and is marked as disconnected.
@@ -145,33 +168,31 @@ impl FollowerRegistry {
             // If the same process reconnects, its last acknowledgement is still valid.
             let before = map.get(&node).filter(|before| before.instance == instance);
             let (ack, acked_at) = before.map_or((Ack::default(), None), |before| (before.ack.clone(), before.acked_at));
-            map.insert(node.clone(), Follower { instance, connected: true, fence, ack, acked_at, session });
-            evict(map);
+            let follower = Follower { instance, connected: true, fence, ack, acked_at, session };
+            let replaced = map.insert(node.clone(), follower).or_else(|| evict(map));
+            self.connected.inc_by(i64::from(!replaced.is_some_and(|replaced| replaced.connected)));
         });
-        self.count();
         FollowerSession { registry: Arc::clone(self), node, session }
     }
 
     fn modify(&self, node: &NodeName, session: u64, change: impl FnOnce(&mut Follower)) {
         self.map.send_if_modified(|map| {
-            let follower = map.get_mut(node).filter(|follower| follower.session == session);
-            follower.map(change).is_some()
+            let Some(follower) = map.get_mut(node).filter(|follower| follower.session == session) else { return false };
+            let was_connected = follower.connected;
+            change(follower);
+            self.connected.inc_by(i64::from(follower.connected) - i64::from(was_connected));
+            true
         });
-    }
-
-    fn count(&self) {
-        let connected = self.map.borrow().values().filter(|follower| follower.connected).count();
-        self.metrics.followers.set(gauge(connected));
     }
 }
 
-/// Evicts entries beyond the limit, starting with the oldest disconnected ones.
-fn evict(map: &mut FollowerMap) {
-    while map.len() > MAX_FOLLOWERS {
-        let oldest = map.iter().min_by_key(|(_, follower)| (follower.connected, follower.session));
-        let Some(node) = oldest.map(|(node, _)| node.clone()) else { return };
-        map.remove(&node);
+/// Removes an entry if there are too many: the oldest disconnected one, or else the oldest.
+fn evict(map: &mut FollowerMap) -> Option<Follower> {
+    if map.len() <= MAX_FOLLOWERS {
+        return None;
     }
+    let (oldest, _) = map.iter().min_by_key(|(_, follower)| (follower.connected, follower.session))?;
+    map.remove(&oldest.clone())
 }
 
 /// One stream of a follower; dropping it marks the follower as not connected.
@@ -189,14 +210,28 @@ impl FollowerSession {
             follower.fence = follower.fence.max(ack.applied.epoch);
             follower.ack = ack;
             follower.acked_at = Some(Instant::now());
+            follower.connected = true;
         });
+    }
+
+    pub(super) fn set_connected(&self, connected: bool) {
+        self.registry.modify(&self.node, self.session, |follower| follower.connected = connected);
+    }
+
+    /// Passes the entry to a new session, which is not connected yet. This session then has no effect.
+    pub(super) fn hand_over(&self) -> FollowerSession {
+        let session = self.registry.sessions.fetch_add(1, Ordering::Relaxed);
+        self.registry.modify(&self.node, self.session, |follower| {
+            follower.session = session;
+            follower.connected = false;
+        });
+        FollowerSession { registry: Arc::clone(&self.registry), node: self.node.clone(), session }
     }
 }
 
 impl Drop for FollowerSession {
     fn drop(&mut self) {
-        self.registry.modify(&self.node, self.session, |follower| follower.connected = false);
-        self.registry.count();
+        self.set_connected(false);
     }
 }
 

@@ -1,4 +1,4 @@
-//! The replication client: keeps one Sync stream open to the chosen source, and passes its updates to the replica.
+//! The replication client: keeps one stream open to the chosen source, and passes its updates to the replica.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -6,25 +6,25 @@ use std::time::{Duration, Instant};
 use meshgate_core::replica::{AppliedState as HeldState, Follow, SourceDecision, Sources, SyncEnd};
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{InstanceId, NodeName};
+use meshgate_proto::replication as pb;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
-use meshgate_wire::{LeaderVerifier, Snapshot};
+use meshgate_wire::{AckSeal, LeaderVerifier, Snapshot};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::{mpsc, watch};
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::acks::AckSource;
 use super::inbound::SyncReader;
 use super::metrics::Metrics;
+use super::outbound::SyncWriter;
 use super::replica::Offer;
-use super::rpc::connect;
+use super::rpc::channel;
 use super::types::{Applied, Dialer, LiveReport, PeerInfo, PeerView};
+use super::uplink::{Uplink, UplinkStream};
 use super::{frames, types::Origin};
 
 /// How long a source may take to accept the stream.
 const OPEN_WAIT: Duration = Duration::from_secs(2);
-/// Capacity of the request queue to the source.
-const REQUESTS: usize = 4;
 
 /// The state machine that chooses a source, shared by the stream's reader and the task that looks for a better source.
 /// The lock is never held across an await.
@@ -50,9 +50,31 @@ pub struct ClientTask {
     pub(super) offers: mpsc::Sender<Offer>,
     pub(super) metrics: Metrics,
     pub(super) handover: Handover,
+    /// `None` if this peer neither is a relay nor follows one.
+    pub(super) uplink: Option<Arc<Uplink>>,
+}
+
+/// The inputs and results of one attempt to follow a source.
+#[derive(Default)]
+struct Attempt {
+    /// Set if the source is a relay.
+    redirect: Option<pb::Redirect>,
+    /// The stream of the relay that has failed in the previous attempt.
+    failed_relay: Option<u64>,
+    /// Whether the source has accepted the stream.
+    has_opened: bool,
+    /// The redirect with which the leader has ended the stream.
+    next_redirect: Option<pb::Redirect>,
 }
 
 impl ClientTask {
+    /// Makes this peer follow the leader directly in a mesh of any size, and never relay.
+    #[must_use]
+    pub fn without_relays(mut self) -> Self {
+        self.uplink = None;
+        self
+    }
+
     /// Follows sources until the drain reaches [`Phase::Cut`].
     pub async fn run(self, drain: Drain) {
         loop {
@@ -68,27 +90,26 @@ impl ClientTask {
 
     async fn follow(&self) {
         let following = SharedFollowState::default();
+        let mut attempt = Attempt::default();
         loop {
             let Some(source) = self.pick(&following) else {
                 self.wait_for_change(&following).await;
                 continue;
             };
             following.lock().begin(source.node.clone(), Instant::now());
-            let mut opened = false;
+            attempt.redirect.take_if(|_| !following.lock().is_relayed());
             let end = tokio::select! {
-                end = self.session(&source, &following, &mut opened) => end,
+                end = self.session(&source, &following, &mut attempt) => end,
                 end = self.better_source(&following) => end,
             };
             // Attempts to reach a dead source repeat until gossip notices, and are logged only at the debug level.
-            if opened {
+            if attempt.has_opened {
                 tracing::info!(node = %source.node, ?end, "replication stream ended");
             }
             following.lock().ended(end, Instant::now(), rand::random());
+            let failed_relay = attempt.redirect.filter(|_| end != SyncEnd::Switched).map(|redirect| redirect.stream);
+            attempt = Attempt { redirect: attempt.next_redirect, failed_relay, ..Attempt::default() };
         }
-    }
-
-    fn held(&self) -> SnapshotId {
-        self.applied.borrow().as_ref().map_or_else(SnapshotId::default, |applied| applied.id())
     }
 
     fn pick(&self, following: &SharedFollowState) -> Option<PeerInfo> {
@@ -144,35 +165,36 @@ impl ClientTask {
         }
     }
 
-    /// Runs one Sync stream until it ends. Sets `opened` once the source has accepted it.
-    async fn session(&self, source: &PeerInfo, following: &SharedFollowState, opened: &mut bool) -> SyncEnd {
-        let broken = SyncEnd::Broken;
-        let mut client = match connect(self.dialer.as_ref(), &source.node, source.address).await {
-            Ok(client) => client,
+    /// Runs one stream until it ends.
+    async fn session(&self, source: &PeerInfo, following: &SharedFollowState, attempt: &mut Attempt) -> SyncEnd {
+        let connection = match channel(self.dialer.as_ref(), &source.node, source.address).await {
+            Ok(connection) => connection,
             Err(error) => {
                 tracing::debug!(node = %source.node, %error, "cannot connect to the replication source");
-                return broken;
+                return SyncEnd::Broken;
             }
         };
-        let (requests, stream) = mpsc::channel(REQUESTS);
-        let want_full = following.lock().want_full();
-        let hello = frames::hello(&self.node, self.instance, &self.held_state(), want_full);
-        if requests.try_send(hello).is_err() {
-            return broken;
-        }
-        let opening = tokio::time::timeout(OPEN_WAIT, client.sync(ReceiverStream::new(stream))).await;
-        let frames = match opening {
-            Ok(Ok(response)) => response.into_inner(),
+        let is_leader = self.view.borrow().leader.as_ref() == Some(&source.node);
+        let uplink = self.uplink.as_ref().filter(|_| is_leader && self.handover.is_active()).map(|it| it.open());
+        let declines_until = following.lock().declines_redirects_until().filter(|until| *until > Instant::now());
+        let mut seal = attempt.redirect.as_ref().and_then(AckSeal::new);
+        let mut hello = self.hello(following);
+        hello.offered_stream = uplink.as_ref().map(UplinkStream::id);
+        hello.accepts_redirect = uplink.is_some() && declines_until.is_none();
+        hello.failed_stream = attempt.failed_relay;
+        hello.relay_stream = attempt.redirect.as_ref().map(|redirect| redirect.stream);
+        hello.sealed = seal.as_mut().map(|seal| seal.seal(None));
+        let (requests, frames) = match tokio::time::timeout(OPEN_WAIT, SyncWriter::open(&connection, hello)).await {
+            Ok(Ok(stream)) => stream,
             Ok(Err(error)) => {
                 tracing::debug!(node = %source.node, %error, "the replication source refused the stream");
-                return broken;
+                return SyncEnd::Broken;
             }
-            Err(_) => return broken,
+            Err(_) => return SyncEnd::Broken,
         };
         following.lock().opened();
-        *opened = true;
-        tracing::info!(node = %source.node, "following a replication source");
-        let is_leader = self.view.borrow().leader.as_ref() == Some(&source.node);
+        attempt.has_opened = true;
+        tracing::info!(node = %source.node, is_relay = seal.is_some(), "following a replication source");
         let mut inbound = SyncReader {
             source: source.node.clone(),
             origin: if is_leader { Origin::Leader } else { Origin::Peer },
@@ -182,23 +204,23 @@ impl ClientTask {
             requests: requests.clone(),
             following,
             assembly: None,
-            held: self.held(),
+            applied: self.applied.clone(),
+            redirect: uplink.is_some().then_some(&mut attempt.next_redirect),
         };
         tokio::select! {
             end = inbound.read(frames) => end,
-            () = self.acknowledge(requests) => SyncEnd::Broken,
+            () = requests.acknowledge(AckSource::new(self.applied.clone(), self.live.clone()), seal) => SyncEnd::Broken,
+            () = requests.relay(uplink.as_ref()) => SyncEnd::Broken,
+            () = requests.accept_redirect(declines_until.filter(|_| uplink.is_some())) => SyncEnd::Broken,
         }
     }
 
-    /// Sends acknowledgements until the stream closes.
-    async fn acknowledge(&self, requests: mpsc::Sender<meshgate_proto::replication::SyncRequest>) {
-        let mut acks = AckSource::new(self.applied.clone(), self.live.clone());
-        loop {
-            let ack = acks.next().await;
-            if requests.send(frames::ack(&ack)).await.is_err() {
-                return;
-            }
-        }
+    fn hello(&self, following: &SharedFollowState) -> pb::FollowRequest {
+        let want_full = following.lock().want_full();
+        let mut hello =
+            pb::FollowRequest::from(frames::hello(&self.node, self.instance, &self.held_state(), want_full));
+        hello.zone.extend(self.applied.borrow().as_ref().and_then(|applied| applied.table.zone()));
+        hello
     }
 
     fn held_state(&self) -> HeldState {

@@ -1,127 +1,229 @@
-//! A bounded log of recent deltas, for followers that are slightly behind. The others get a full snapshot.
+//! A bounded log of recent changes, for followers that are behind. The others get a full snapshot.
+//!
+//! The last few commits are kept whole, and are encoded once for all followers. Of earlier commits only the keys are
+//! kept, because a follower that is so far behind needs only their current values.
 
-use std::collections::VecDeque;
-use std::sync::Arc;
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::{Arc, OnceLock};
 
-use meshgate_core::snapshot::SnapshotId;
-use meshgate_wire::Commit;
+use meshgate_core::snapshot::{Key, SnapshotId};
+use meshgate_proto::replication as pb;
+use meshgate_wire::{Commit, LeafChange, SignedHeader, Snapshot};
+use parking_lot::Mutex;
 
-/// Maximum deltas in the shared part of the log.
-const MAX_DELTAS: usize = 512;
-/// New deltas move to the shared part in batches of this size.
-const RECENT: usize = 32;
-/// Maximum total size of the logged changes.
-const MAX_BYTES: usize = 8 * 1024 * 1024;
+use super::packing::{self, Base};
+
+/// Maximum commits that are kept whole.
+const MAX_RECENT: usize = 8;
+/// Maximum memory for the keys of the logged commits.
+const MAX_KEY_BYTES: usize = 4 * 1024 * 1024;
+/// The approximate memory for a commit or a key in the log, besides its text.
+const ENTRY_BYTES: usize = 80;
 /// A delta up to this size is logged even if the snapshot is small.
 const SMALL: usize = 256 * 1024;
-/// Maximum size of a merged delta. A follower that needs more gets a full snapshot.
+/// Maximum size of a delta. A follower that needs more gets a full snapshot.
 pub(super) const MAX_DELTA_BYTES: usize = 4 * 1024 * 1024;
 
-/// Consecutive deltas. Cloning copies at most [`RECENT`] pointers.
-#[derive(Clone, Debug, Default)]
-pub(super) struct DeltaLog {
-    older: Arc<VecDeque<Arc<Commit>>>,
-    recent: Vec<Arc<Commit>>,
-    bytes: usize,
+/// A commit that is ready to be sent.
+#[derive(Debug)]
+pub(super) struct Delta {
+    pub(super) commit: Arc<Commit>,
+    /// The size of its changes.
+    pub(super) bytes: usize,
+    base: Option<Base>,
+    packed: OnceLock<Option<pb::PackedDelta>>,
 }
 
+impl Delta {
+    fn new(commit: Arc<Commit>, base: Option<Base>) -> Arc<Delta> {
+        Arc::new(Delta { bytes: commit.bytes(), commit, base, packed: OnceLock::new() })
+    }
+
+    /// The packed form, which the first caller computes.
+    pub(super) fn packed(&self) -> Option<pb::PackedDelta> {
+        self.packed.get_or_init(|| packing::pack(&self.commit, self.base.as_ref())).clone()
+    }
+
+    fn memory(&self) -> usize {
+        self.bytes + self.base.as_ref().map_or(0, Base::bytes)
+    }
+}
+
+/// The keys that a commit has changed.
+#[derive(Debug)]
+struct ChangedKeys {
+    base: SnapshotId,
+    head: SnapshotId,
+    keys: Box<[Key]>,
+}
+
+impl ChangedKeys {
+    fn memory(&self) -> usize {
+        ENTRY_BYTES + self.keys.iter().map(|key| ENTRY_BYTES + key.namespace.len() + key.name.len()).sum::<usize>()
+    }
+}
+
+/// Consecutive commits, oldest first.
+#[derive(Debug, Default)]
+struct Commits {
+    keys: VecDeque<ChangedKeys>,
+    key_bytes: usize,
+    recent: VecDeque<Arc<Delta>>,
+}
+
+/// The log. The replica writes it, and the sessions of the followers read it.
+#[derive(Debug, Default)]
+pub(super) struct DeltaLog(Mutex<Commits>);
+
 impl DeltaLog {
-    /// Appends a delta. One that exceeds half of `whole`, the snapshot's size, clears the log instead, because a full
-    /// snapshot costs little more and is sent in chunks.
-    pub(super) fn push(&mut self, commit: Arc<Commit>, whole: usize) {
-        let bytes = commit.bytes();
-        if bytes > SMALL.max(whole / 2) {
-            *self = DeltaLog::default();
+    /// Appends a commit, which follows the state `before`. One that exceeds half of `whole`, the snapshot's size, clears
+    /// the log instead, because a full snapshot costs little more and is sent in chunks.
+    pub(super) fn push(&self, commit: Arc<Commit>, before: Option<(&SignedHeader, &Snapshot)>, whole: usize) {
+        if commit.bytes() > (whole / 2).clamp(SMALL, MAX_DELTA_BYTES) {
+            *self.0.lock() = Commits::default();
             return;
         }
-        if self.deltas().next_back().is_some_and(|last| last.head.id() != commit.base) {
-            *self = DeltaLog::default();
+        let keys: Box<[Key]> = commit.changes.iter().map(|change| change.key.clone()).collect();
+        let base = before.map(|(head, snapshot)| Base::new(head, snapshot, keys.iter()));
+        let changed = ChangedKeys { base: commit.base, head: commit.head.id(), keys };
+        let log = &mut *self.0.lock();
+        if log.keys.back().is_some_and(|last| last.head != commit.base) {
+            *log = Commits::default();
         }
-        self.bytes += bytes;
-        self.recent.push(commit);
-        if self.recent.len() < RECENT && self.bytes <= MAX_BYTES {
-            return;
+        log.key_bytes += changed.memory();
+        log.keys.push_back(changed);
+        while log.key_bytes > MAX_KEY_BYTES {
+            log.key_bytes -= log.keys.pop_front().map_or(log.key_bytes, |oldest| oldest.memory());
         }
-        let older = Arc::make_mut(&mut self.older);
-        older.extend(self.recent.drain(..));
-        while older.len() > MAX_DELTAS || self.bytes > MAX_BYTES {
-            let Some(oldest) = older.pop_front() else { break };
-            self.bytes = self.bytes.saturating_sub(oldest.bytes());
+        log.recent.push_back(Delta::new(commit, base));
+        let memory = |recent: &VecDeque<Arc<Delta>>| recent.iter().map(|delta| delta.memory()).sum::<usize>();
+        while log.recent.len() > MAX_RECENT || log.recent.len() > 1 && memory(&log.recent) > MAX_DELTA_BYTES {
+            log.recent.pop_front();
         }
     }
 
-    /// Merges the deltas from `held` to the newest version. Returns `None` if they are not all logged or too large.
-    pub(super) fn since(&self, held: SnapshotId) -> Option<Commit> {
-        let behind = self.deltas().rev().position(|commit| commit.base == held)?;
-        let wanted = self.deltas().skip(self.older.len() + self.recent.len() - 1 - behind);
-        let merged = wanted.map(|commit| Commit::clone(commit)).reduce(Commit::merge)?;
-        (merged.bytes() <= MAX_DELTA_BYTES).then_some(merged)
+    /// The commit that follows `held`, if it is recent.
+    pub(super) fn after(&self, held: SnapshotId) -> Option<Arc<Delta>> {
+        self.0.lock().recent.iter().rfind(|delta| delta.commit.base == held).cloned()
     }
 
-    fn deltas(&self) -> impl DoubleEndedIterator<Item = &Arc<Commit>> {
-        self.older.iter().chain(&self.recent)
+    /// One delta from `held` to the state of `head` and `snapshot`. Returns `None` if the commits in between are not all
+    /// logged, or change too much.
+    pub(super) fn since(&self, held: SnapshotId, head: &SignedHeader, snapshot: &Snapshot) -> Option<Arc<Delta>> {
+        if let Some(only) = self.after(held).filter(|delta| delta.commit.head.id() == head.id()) {
+            return Some(only);
+        }
+        let keys: BTreeSet<Key> = {
+            let log = self.0.lock();
+            let first = log.keys.binary_search_by_key(&held, |commit| commit.base).ok()?;
+            let last =
+                log.keys.binary_search_by_key(&head.id(), |commit| commit.head).ok().filter(|it| *it >= first)?;
+            log.keys.range(first..=last).flat_map(|commit| commit.keys.iter().cloned()).collect()
+        };
+        let current = |key: Key| LeafChange { value: snapshot.get(&key).map(|leaf| leaf.value.clone()), key };
+        let commit = Commit { head: head.clone(), base: held, changes: keys.into_iter().map(current).collect() };
+        Some(Delta::new(Arc::new(commit), None)).filter(|delta| delta.bytes <= MAX_DELTA_BYTES)
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
-    use meshgate_core::snapshot::{Digest, Key, Kind, SnapshotHeader};
-    use meshgate_wire::{LeafChange, SignedHeader, encode_head};
+    use meshgate_core::snapshot::Kind;
 
+    use super::super::packing::tests::head;
     use super::*;
 
     const WHOLE: usize = 1024 * 1024 * 1024;
 
-    fn commit(base: u64, rev: u64, bytes: usize) -> Arc<Commit> {
-        let id = |rev| SnapshotId { epoch: 1, rev };
-        let roots = Digest::default();
-        let head = SnapshotHeader { mesh_id: String::new(), id: id(rev), routes_root: roots, endpoints_root: roots };
-        let head = SignedHeader::from_parts(encode_head(&head), Bytes::new(), Bytes::new()).unwrap();
-        let key = Key::new(Kind::Service, "a", &format!("{}", rev % 2));
-        let changes = vec![LeafChange { key, value: Some(vec![0; bytes].into()) }];
-        Arc::new(Commit { head, base: id(base), changes })
+    /// A log, and the state at each revision.
+    #[derive(Default)]
+    struct History {
+        log: DeltaLog,
+        states: Vec<Snapshot>,
     }
 
-    fn since(log: &DeltaLog, rev: u64) -> Option<(u64, usize)> {
-        let merged = log.since(SnapshotId { epoch: 1, rev })?;
-        Some((merged.head.id().rev, merged.changes.len()))
-    }
+    impl History {
+        /// Commits values of `bytes` bytes. With 0, it deletes the keys.
+        fn commit(&mut self, keys: impl IntoIterator<Item = usize>, bytes: usize, whole: usize) {
+            let rev = self.states.len() as u64;
+            let value: Option<bytes::Bytes> = (bytes > 0).then(|| vec![rev as u8; bytes].into());
+            let change =
+                |key| LeafChange { key: Key::new(Kind::Service, "a", &format!("{key:030}")), value: value.clone() };
+            let changes = Vec::from_iter(keys.into_iter().map(change));
+            let before = self.states.last().cloned().unwrap_or_default();
+            self.states.push(before.apply(&changes));
+            let commit = Commit { head: head(rev + 1, 1), base: head(rev, 1).id(), changes };
+            self.log.push(Arc::new(commit), Some((&head(rev, 1), &before)), whole);
+        }
 
-    #[test]
-    fn merges_what_followed() {
-        let mut log = DeltaLog::default();
-        (0..10).for_each(|rev| log.push(commit(rev, rev + 1, 1), WHOLE));
-        assert_eq!(since(&log, 0), Some((10, 2)));
-        assert_eq!(since(&log, 9), Some((10, 1)));
-        assert_eq!(since(&log, 10), None);
-        assert_eq!(since(&log, 11), None);
-        // A gap clears the log.
-        log.push(commit(20, 21, 1), WHOLE);
-        assert_eq!(since(&log, 9), None);
-        assert_eq!(since(&log, 20), Some((21, 1)));
-        (21..100).for_each(|rev| log.push(commit(rev, rev + 1, 1), WHOLE));
-        for held in (20..100).map(|rev| SnapshotId { epoch: 1, rev }) {
-            assert_eq!(log.since(held).map(|merged| (merged.base, merged.head.id().rev)), Some((held, 100)));
+        /// The number of changes that lead from the revision `held` to the last one.
+        fn since(&self, held: usize) -> Option<usize> {
+            let now = self.states.last().unwrap();
+            let delta = self.log.since(head(held as u64, 1).id(), &head(self.states.len() as u64, 1), now)?;
+            let before = held.checked_sub(1).map(|at| self.states[at].clone()).unwrap_or_default();
+            assert!(before.apply(&delta.commit.changes) == *now);
+            Some(delta.commit.changes.len())
         }
     }
 
     #[test]
-    fn is_bounded() {
-        let mut log = DeltaLog::default();
-        (0..2 * MAX_DELTAS as u64).for_each(|rev| log.push(commit(rev, rev + 1, 1), WHOLE));
-        assert_eq!(log.deltas().count(), MAX_DELTAS);
-        (2 * MAX_DELTAS as u64..).take(20).for_each(|rev| log.push(commit(rev, rev + 1, 1024 * 1024), WHOLE));
-        assert!(log.bytes <= MAX_BYTES && log.deltas().count() < 10);
-        assert_eq!(log.bytes, log.deltas().map(|commit| commit.bytes()).sum::<usize>());
+    fn a_merged_delta_leads_from_any_logged_version_to_the_last() {
+        let mut history = History::default();
+        (0..100).for_each(|rev| history.commit([rev % 7], rev % 3, WHOLE));
+        for held in 0..100 {
+            assert_eq!(history.since(held), Some(7.min(100 - held)));
+        }
+        assert_eq!([100, 101].map(|held| history.since(held)), [None, None]);
+    }
+
+    #[test]
+    fn a_gap_clears_the_log() {
+        let mut history = History::default();
+        (0..3).for_each(|key| history.commit([key], 1, WHOLE));
+        history.states.push(history.states[2].clone());
+        history.commit([9], 1, WHOLE);
+        assert_eq!([2, 4].map(|held| history.since(held)), [None, Some(1)]);
+    }
+
+    #[test]
+    fn all_followers_share_a_recent_commit() {
+        let mut history = History::default();
+        (0..20).for_each(|key| history.commit([key], 1, WHOLE));
+        let after = |held| history.log.after(head(held, 1).id());
+        assert!(Arc::ptr_eq(&after(12).unwrap(), &after(12).unwrap()));
+        assert!(after(11).is_none());
+    }
+
+    /// With 1,000 nodes, ten pods are replaced each second. That makes ten commits, each with two pods and four slices.
+    #[test]
+    fn a_follower_that_was_away_for_a_minute_needs_no_snapshot() {
+        let mut history = History::default();
+        (0..600).for_each(|rev| history.commit((0..6).map(|key| (rev + key) % 800), 4000, WHOLE));
+        assert_eq!(history.since(0), Some(605));
+    }
+
+    #[test]
+    fn the_keys_take_bounded_memory() {
+        let mut history = History::default();
+        (0..40).for_each(|_| history.commit(0..1000, 0, WHOLE));
+        assert!(history.log.0.lock().key_bytes <= MAX_KEY_BYTES);
+        assert_eq!([1, 10].map(|held| history.since(held)), [None, Some(1000)]);
+    }
+
+    #[test]
+    fn large_commits_take_bounded_memory() {
+        let mut history = History::default();
+        (0..20).for_each(|key| history.commit([key], 1024 * 1024, WHOLE));
+        assert_eq!(history.log.0.lock().recent.len(), 3);
+        assert_eq!([16, 17].map(|held| history.since(held)), [None, Some(3)]);
     }
 
     #[test]
     fn does_not_keep_what_is_nearly_everything() {
-        let mut log = DeltaLog::default();
-        log.push(commit(0, 1, 3 * SMALL), 3 * SMALL);
-        assert_eq!((since(&log, 0), log.bytes), (None, 0));
-        (1..5).for_each(|rev| log.push(commit(rev, rev + 1, SMALL), 3 * SMALL));
-        assert_eq!(since(&log, 1), Some((5, 2)));
+        let mut history = History::default();
+        history.commit([0], 3 * SMALL, 3 * SMALL);
+        assert_eq!(history.since(0), None);
+        (1..5).for_each(|rev| history.commit([rev % 2], SMALL, 3 * SMALL));
+        assert_eq!(history.since(1), Some(2));
     }
 }

@@ -188,6 +188,23 @@ mod tests {
     }
 
     #[test]
+    fn a_recorded_redirect_opens_a_recorded_batch() {
+        let mut redirect = pb::Redirect::default();
+        redirect.relay = "node-b".to_owned();
+        (redirect.stream, redirect.ticket, redirect.key) = (5, 6, vec![7; 32].into());
+        let recorded = pb::Redirect::decode(&frozen("follow", "redirect", &redirect.encode_to_vec())[..]).unwrap();
+        assert_eq!(recorded, redirect);
+        let Some(Request::Ack(told)) = ack(&said()).message else { panic!("an acknowledgement") };
+        let mut batch = pb::FollowRequest::default();
+        batch.relayed.push(meshgate_wire::AckSeal::new(&redirect).unwrap().seal(Some(&told)));
+        batch.left.push(8);
+        let batch = pb::FollowRequest::decode(&frozen("follow", "batch", &batch.encode_to_vec())[..]).unwrap();
+        assert!(meshgate_wire::AckSeal::new(&recorded).unwrap().verify(&batch.relayed[0]));
+        assert_eq!(read_ack(pb::Ack::decode(batch.relayed[0].ack.clone()).unwrap()), said());
+        assert_eq!((batch.relayed[0].ticket, &batch.left[..]), (6, &[8][..]));
+    }
+
+    #[test]
     fn responses_of_version_1_are_understood() {
         let read = |name, now: &pb::SyncResponse| {
             let response = pb::SyncResponse::decode(&frozen("sync", name, &now.encode_to_vec())[..]).unwrap();

@@ -1,24 +1,25 @@
-//! The receiving end of a Sync stream: decodes its frames and offers the updates to the replica.
+//! The receiving end of a follower's stream: decodes its frames and offers the updates to the replica.
 
 use std::sync::Arc;
 use std::time::Instant;
 
-use meshgate_core::replica::{Outcome, SILENCE_TIMEOUT, SyncEnd, SyncStep};
-use meshgate_core::snapshot::SnapshotId;
+use futures_util::StreamExt as _;
+use meshgate_core::replica::{SILENCE_TIMEOUT, SyncEnd, SyncStep};
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
-use meshgate_wire::{Commit, LeaderVerifier, SignedHeader, verify};
+use meshgate_wire::{Commit, LeaderVerifier, SignedHeader, head_id_from_proto, verify};
 use pb::sync_response::Message;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::timeout;
-use tonic::Streaming;
 
 use super::client::SharedFollowState;
 use super::frames;
 use super::metrics::{Metrics, Reason};
+use super::outbound::{Responses, SyncWriter};
+use super::packing;
 use super::replica::{Content, Offer};
 use super::transfer::{self, Assembly};
-use super::types::Origin;
+use super::types::{Applied, Origin};
 
 /// The log message for a source that sent invalid data.
 const AVOIDED: &str = "the replication source sent invalid data; avoiding it for a while";
@@ -30,21 +31,30 @@ pub(super) struct SyncReader<'a> {
     pub(super) verifier: Arc<dyn LeaderVerifier>,
     pub(super) offers: mpsc::Sender<Offer>,
     pub(super) metrics: Metrics,
-    pub(super) requests: mpsc::Sender<pb::SyncRequest>,
+    pub(super) requests: SyncWriter,
     pub(super) following: &'a SharedFollowState,
     pub(super) assembly: Option<Assembly>,
-    /// The applied snapshot version, as far as this stream knows.
-    pub(super) held: SnapshotId,
+    pub(super) applied: watch::Receiver<Option<Arc<Applied>>>,
+    /// Receives the leader's redirect, which ends the stream. `None` if the source may not send one.
+    pub(super) redirect: Option<&'a mut Option<pb::Redirect>>,
 }
 
 impl SyncReader<'_> {
     /// Reads until the stream ends or the source sends invalid data.
-    pub(super) async fn read(&mut self, mut frames: Streaming<pb::SyncResponse>) -> SyncEnd {
+    pub(super) async fn read(&mut self, mut frames: Responses) -> SyncEnd {
         loop {
-            let Ok(Ok(Some(frame))) = timeout(SILENCE_TIMEOUT, frames.message()).await else {
+            let Ok(Some(Ok(frame))) = timeout(SILENCE_TIMEOUT, frames.next()).await else {
                 return SyncEnd::Broken;
             };
-            let taken = match frame.message {
+            if let Some(redirect) = frame.redirect {
+                return self.redirect(redirect);
+            }
+            let message = match frame.packed.map(|packed| self.unpack(packed)) {
+                Some(Ok(delta)) => Some(Message::Delta(delta)),
+                Some(Err(end)) => return end,
+                None => frame.base.and_then(|base| base.message),
+            };
+            let taken = match message {
                 Some(Message::Delta(delta)) => self.delta(delta).await,
                 Some(Message::Start(start)) => self.start(start),
                 Some(Message::Chunk(chunk)) => self.chunk(&chunk.data),
@@ -56,6 +66,24 @@ impl SyncReader<'_> {
                 return end;
             }
         }
+    }
+
+    fn redirect(&mut self, redirect: pb::Redirect) -> SyncEnd {
+        let Some(next) = &mut self.redirect else { return self.reject(Reason::Malformed, &"unexpected redirect") };
+        self.following.lock().redirected(redirect.relay.as_str().into());
+        **next = Some(redirect);
+        SyncEnd::Switched
+    }
+
+    fn unpack(&self, packed: pb::PackedDelta) -> Result<pb::Delta, SyncEnd> {
+        let applied = self.applied.borrow().clone();
+        let base = applied.as_ref().filter(|applied| applied.id() == head_id_from_proto(packed.base));
+        if packed.has_prefix && base.is_none() {
+            // An update of an earlier stream was applied after the hello. The next hello has the right version.
+            return Err(SyncEnd::Broken);
+        }
+        let unpacked = packing::unpack(packed, base.map(|base| (&base.head, &base.snapshot)));
+        unpacked.map_err(|why| self.reject(Reason::Malformed, &why))
     }
 
     async fn delta(&mut self, delta: pb::Delta) -> Result<(), SyncEnd> {
@@ -71,7 +99,8 @@ impl SyncReader<'_> {
         // Verify the signature before buffering any chunk.
         verify(&head, self.verifier.as_ref()).map_err(|error| self.reject(Reason::Signature, &error))?;
         let until = Instant::now() + transfer::time_limit(start.bytes);
-        self.following.lock().transfer(head.id() > self.held, until);
+        let is_newer = self.applied.borrow().as_ref().is_none_or(|applied| head.id() > applied.id());
+        self.following.lock().transfer(is_newer, until);
         let assembly = Assembly::start(head, start.bytes);
         self.assembly =
             Some(assembly.ok_or_else(|| self.reject(Reason::Limit, &"the snapshot exceeds the size limit"))?);
@@ -98,7 +127,6 @@ impl SyncReader<'_> {
     async fn offer(&mut self, head: SignedHeader, content: Content, received: Instant) -> Result<(), SyncEnd> {
         let (reply, outcome) = oneshot::channel();
         let source = Some(self.source.clone());
-        let newer = head.id();
         let offer = Offer { head, content, origin: self.origin, source, received, reply: Some(reply) };
         self.following.lock().judging();
         let judged = async {
@@ -109,13 +137,13 @@ impl SyncReader<'_> {
             self.following.lock().unjudged();
             return Err(SyncEnd::Broken);
         };
-        if outcome == Outcome::Applied {
-            self.held = newer;
-        }
         let after = self.following.lock().judged(&outcome, Instant::now());
         match after {
             SyncStep::Go => Ok(()),
-            SyncStep::AskFull => self.requests.send(frames::resend()).await.map_err(|_| SyncEnd::Broken),
+            SyncStep::AskFull => {
+                self.requests.send(frames::resend().into()).await;
+                Ok(())
+            }
             SyncStep::Leave(end) => {
                 tracing::warn!(source = %self.source, ?outcome, "{AVOIDED}");
                 Err(end)

@@ -75,6 +75,7 @@ pub(super) struct Metrics {
     pub(super) persist_failed: Gauge,
     bootstrap: Family<SourceLabel, Counter>,
     pub(super) followers: Gauge,
+    pub(super) relayed: Gauge,
     sent: Family<KindLabel, Counter>,
     pub(super) missing_keys: Gauge,
 }
@@ -93,6 +94,7 @@ impl Metrics {
             persist_failed: Gauge::default(),
             bootstrap: Family::default(),
             followers: Gauge::default(),
+            relayed: Gauge::default(),
             sent: Family::default(),
             missing_keys: Gauge::default(),
         };
@@ -127,6 +129,7 @@ impl Metrics {
             m.bootstrap.clone(),
         );
         registry.register("meshgate_config_followers", "Peers that follow this one", m.followers.clone());
+        registry.register("meshgate_config_relayed_followers", "Followers that use a relay", m.relayed.clone());
         registry.register("meshgate_config_sent", "Deltas and snapshots sent to followers", m.sent.clone());
         registry.register(
             "meshgate_config_missing_keys",

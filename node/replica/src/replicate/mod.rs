@@ -4,6 +4,9 @@
 //! An update is a signed snapshot header with either a delta or a full snapshot. None of it takes effect until its
 //! signature, order, digests and limits are verified. The next table is then built separately, swapped in atomically,
 //! stored and announced.
+//!
+//! In a large mesh, the leader redirects most followers to relays (`placement`), which pass on their acknowledgements
+//! (`uplink`).
 
 mod acks;
 mod apply;
@@ -16,6 +19,9 @@ mod issue;
 mod metrics;
 pub mod new_pods;
 mod observe;
+mod outbound;
+mod packing;
+mod placement;
 mod replica;
 mod rpc;
 mod server;
@@ -25,6 +31,7 @@ mod store;
 mod transfer;
 mod transfer_slots;
 mod types;
+mod uplink;
 
 pub use acks::{Ack, Follower, FollowerMap, Followers};
 pub use client::ClientTask;

@@ -37,12 +37,16 @@ pub struct CurrentHead {
 #[derive(Message)]
 #[non_exhaustive]
 pub struct LaggingNodes {
-    /// Their names.
+    /// The names of those that must know the caller's new pods before these start.
     #[prost(string, repeated, tag = "1")]
     pub nodes: Vec<String>,
     /// The leader has the report, but no time to wait for the gateways. The caller should repeat it.
     #[prost(bool, tag = "2")]
     pub is_busy: bool,
+    /// The names of some others, whose strict pods cannot send plain text to the new pods. The caller tries to tell
+    /// them, for the sake of their permissive pods, but starts its pods even if that fails.
+    #[prost(string, repeated, tag = "3")]
+    pub harmless: Vec<String>,
 }
 
 /// The sandboxes of a node.
@@ -75,7 +79,7 @@ struct SandboxMessage {
 impl LaggingNodes {
     /// Encodes a response.
     pub fn to_bytes(nodes: Vec<String>, is_busy: bool) -> Bytes {
-        LaggingNodes { nodes, is_busy }.encode_to_vec().into()
+        LaggingNodes { nodes, is_busy, harmless: Vec::new() }.encode_to_vec().into()
     }
 }
 

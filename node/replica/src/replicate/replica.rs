@@ -67,16 +67,11 @@ struct PendingApply {
     snapshot: Snapshot,
     changes: Vec<LeafChange>,
     base: SnapshotId,
+    /// The state of `base`, unless that is the empty one.
+    before: Option<Arc<Applied>>,
     marked: bool,
     /// Details of a rejection, for the log.
     why: Option<String>,
-}
-
-/// The state that is served to followers.
-#[derive(Clone, Debug)]
-pub(super) struct Published {
-    pub(super) applied: Arc<Applied>,
-    pub(super) log: DeltaLog,
 }
 
 /// The channels through which the replica publishes its state to the rest of the process.
@@ -84,16 +79,14 @@ pub(super) struct Published {
 pub(super) struct StateChannels {
     pub(super) table: Arc<ArcSwap<Table>>,
     pub(super) applied: watch::Sender<Option<Arc<Applied>>>,
-    pub(super) published: watch::Sender<Option<Arc<Published>>>,
     pub(super) fence: watch::Sender<u64>,
 }
 
 impl StateChannels {
     /// Creates the channels, with an empty table.
     pub(super) fn new(empty: Table, fence: u64) -> StateChannels {
-        let (applied, published, fence) =
-            (watch::Sender::new(None), watch::Sender::new(None), watch::Sender::new(fence));
-        StateChannels { table: Arc::new(ArcSwap::from_pointee(empty)), applied, published, fence }
+        let table = Arc::new(ArcSwap::from_pointee(empty));
+        StateChannels { table, applied: watch::Sender::new(None), fence: watch::Sender::new(fence) }
     }
 }
 
@@ -113,7 +106,7 @@ pub(super) struct Replica {
     /// The last known good version of each held-back resource that has one. It is persisted separately, because the
     /// snapshot has only the newest version.
     pub(super) last_good: LastGoodVersions,
-    pub(super) log: DeltaLog,
+    pub(super) log: Arc<DeltaLog>,
     /// Hashes of private keys that are needed and missing.
     pub(super) missing_keys: Vec<[u8; 32]>,
 }
@@ -130,7 +123,8 @@ impl Replica {
         let offered = Offered { own_mesh, id: head.id(), roots: head.roots(), base };
         let base = self.rules.held().id;
         let (snapshot, changes) = (Snapshot::default(), Vec::new());
-        let mut work = PendingApply { offer, snapshot, changes, base, marked: false, why: None };
+        let mut work =
+            PendingApply { offer, snapshot, changes, base, before: self.current.clone(), marked: false, why: None };
         let mut event = ReplicaEvent::Offered(offered);
         loop {
             event = match self.rules.next(event) {
@@ -204,7 +198,8 @@ impl Replica {
     fn persist(&mut self, work: &mut PendingApply) {
         let changes = std::mem::take(&mut work.changes);
         let commit = Arc::new(Commit { head: work.offer.head.clone(), base: work.base, changes });
-        self.log.push(Arc::clone(&commit), work.snapshot.bytes());
+        let before = work.before.as_ref().map(|before| (&before.head, &before.snapshot));
+        self.log.push(Arc::clone(&commit), before, work.snapshot.bytes());
         self.store.append(commit, work.snapshot.clone());
         self.announce();
     }
@@ -307,8 +302,6 @@ impl Replica {
     /// Announces the applied state to followers and the rest of the process.
     pub(super) fn announce(&self) {
         let Some(applied) = &self.current else { return };
-        let published = Published { applied: Arc::clone(applied), log: self.log.clone() };
-        self.outlets.published.send_replace(Some(Arc::new(published)));
         self.outlets.applied.send_replace(Some(Arc::clone(applied)));
     }
 

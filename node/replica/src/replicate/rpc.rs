@@ -39,10 +39,12 @@ pub(super) const MAX_KEYS: usize = 64;
 pub(super) const MAX_FORWARD_BYTES: usize = MAX_DELTA_BYTES;
 
 /// Connects to a peer's Mesh service.
-pub(super) async fn connect(dialer: &dyn Dialer, node: &NodeName, addr: SocketAddr) -> io::Result<MeshClient<Channel>> {
-    Ok(MeshClient::new(channel(dialer, node, addr).await?)
-        .max_decoding_message_size(MAX_MESSAGE_BYTES)
-        .max_encoding_message_size(MAX_MESSAGE_BYTES))
+async fn connect(dialer: &dyn Dialer, node: &NodeName, addr: SocketAddr) -> io::Result<MeshClient<Channel>> {
+    channel(dialer, node, addr).await.map(mesh_client)
+}
+
+pub(super) fn mesh_client(channel: Channel) -> MeshClient<Channel> {
+    MeshClient::new(channel).max_decoding_message_size(MAX_MESSAGE_BYTES).max_encoding_message_size(MAX_MESSAGE_BYTES)
 }
 
 /// Connects to a peer's replication server.

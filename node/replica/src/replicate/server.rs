@@ -1,4 +1,5 @@
-//! The Mesh gRPC service: streams the applied state to followers, serves private keys and handles forwarded calls.
+//! The gRPC services of replication: they stream the applied state to followers, serve private keys and handle
+//! forwarded calls.
 
 use std::io;
 use std::pin::Pin;
@@ -6,11 +7,14 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::{Stream, StreamExt};
+use futures_util::stream::BoxStream;
+use futures_util::{Stream, StreamExt, TryStreamExt};
+use meshgate_core::replica::DEFAULT_RELAYS;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
 use meshgate_runtime::drain::{Drain, Phase};
 use pb::mesh_server::{Mesh, MeshServer};
+use pb::replication_server::{Replication, ReplicationServer};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -20,18 +24,22 @@ use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::acks::FollowerRegistry;
+use super::delta_log::DeltaLog;
 use super::metrics::Metrics;
 use super::observe::{self, TrafficSource};
-use super::replica::Published;
+use super::placement::RelayTable;
+use super::replica::Replica;
 use super::rpc::{MAX_FORWARD_BYTES, MAX_KEYS, MAX_MESSAGE_BYTES, PeerIdentity, PeerIo, peer, to_status};
-use super::session::SyncSession;
+use super::session::{Requests, SyncSession};
+use super::transfer::CompressedCache;
 use super::transfer_slots::TransferSlots;
-use super::types::{BoxedIo, ForwardHandler, KeyLookup};
+use super::types::{Applied, BoxedIo, ForwardHandler, KeyLookup};
+use super::uplink::Uplink;
 
 /// Maximum concurrent followers.
-const MAX_SESSIONS: usize = 4096;
-/// Maximum concurrent forwarded calls.
-const MAX_FORWARDS: usize = 64;
+const MAX_SESSIONS: usize = 8192;
+/// Maximum concurrent forwarded calls. In a large mesh, each report of a new pod takes up to a second.
+const MAX_FORWARDS: usize = 256;
 /// Maximum large deltas in flight. Each follower's copy stays in memory until the follower has read it.
 const LARGE_DELTAS: usize = 16;
 /// Capacity of a follower's frame queue. Changes that happen while it is full are merged into one delta.
@@ -56,6 +64,13 @@ impl ServerTask {
         self
     }
 
+    /// Sets how many followers are relays while this peer leads. With 0, all follow this peer directly.
+    #[must_use]
+    pub fn with_relays(mut self, max_relays: usize) -> Self {
+        self.service.relays = Arc::new(RelayTable::new(max_relays, self.service.metrics.relayed.clone()));
+        self
+    }
+
     /// Serves authenticated streams, each with its peer's name, until the drain reaches [`Phase::Cut`].
     pub async fn run<S>(self, incoming: S, drain: Drain)
     where
@@ -65,6 +80,9 @@ impl ServerTask {
         // Dropping this future ends the sessions too.
         let _guard = ended.clone().drop_guard();
         let incoming = incoming.map(|(io, node)| Ok::<_, io::Error>(PeerIo { io, peer: PeerIdentity(node) }));
+        let replication = ReplicationServer::new(self.service.clone())
+            .max_decoding_message_size(MAX_MESSAGE_BYTES)
+            .max_encoding_message_size(MAX_MESSAGE_BYTES);
         let service = MeshServer::new(self.service)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
@@ -73,6 +91,7 @@ impl ServerTask {
             .http2_keepalive_interval(Some(PING_EVERY))
             .http2_keepalive_timeout(Some(PING_EVERY))
             .add_service(service)
+            .add_service(replication)
             .add_optional_service(traffic.clone().map(observe::details_server))
             .add_optional_service(traffic.map(observe::server))
             .serve_with_incoming_shutdown(incoming, ended.clone().cancelled_owned());
@@ -97,7 +116,11 @@ impl ServerTask {
 /// The gRPC service, with the state that all sessions share.
 #[derive(Clone)]
 pub(super) struct MeshService {
-    pub(super) published: watch::Receiver<Option<Arc<Published>>>,
+    pub(super) applied: watch::Receiver<Option<Arc<Applied>>>,
+    pub(super) log: Arc<DeltaLog>,
+    pub(super) relays: Arc<RelayTable>,
+    pub(super) uplink: Arc<Uplink>,
+    pub(super) compressed: Arc<CompressedCache>,
     pub(super) registry: Arc<FollowerRegistry>,
     pub(super) metrics: Metrics,
     pub(super) keys: Arc<dyn KeyLookup>,
@@ -114,16 +137,19 @@ pub(super) struct MeshService {
 
 impl MeshService {
     pub(super) fn new(
-        published: watch::Receiver<Option<Arc<Published>>>,
+        replica: &Replica,
         registry: Arc<FollowerRegistry>,
-        metrics: Metrics,
         keys: Arc<dyn KeyLookup>,
         forward: Arc<dyn ForwardHandler>,
     ) -> Self {
         MeshService {
-            published,
+            applied: replica.outlets.applied.subscribe(),
+            log: Arc::clone(&replica.log),
+            relays: Arc::new(RelayTable::new(DEFAULT_RELAYS, replica.metrics.relayed.clone())),
+            uplink: Arc::default(),
+            compressed: Arc::default(),
             registry,
-            metrics,
+            metrics: replica.metrics.clone(),
             keys,
             forward,
             snapshots: Arc::default(),
@@ -135,23 +161,39 @@ impl MeshService {
             ended: CancellationToken::new(),
         }
     }
+
+    /// Starts a follower's session, and returns its frames.
+    fn open_session(&self, node: NodeName, requests: Requests, can_unpack: bool) -> Result<Frames, Status> {
+        let room = Arc::clone(&self.sessions).try_acquire_owned();
+        let permit = room.map_err(|_| Status::resource_exhausted("too many followers; ask another peer"))?;
+        let (frames, stream) = mpsc::channel(FRAMES);
+        let session = SyncSession { shared: self.clone(), node, can_unpack, frames };
+        self.tracker.spawn(async move {
+            session.run(requests).await;
+            drop(permit);
+        });
+        Ok(ReceiverStream::new(stream))
+    }
+}
+
+type Frames = ReceiverStream<Result<pb::FollowResponse, Status>>;
+
+#[tonic::async_trait]
+impl Replication for MeshService {
+    type FollowStream = Frames;
+
+    async fn follow(&self, request: Request<Streaming<pb::FollowRequest>>) -> Result<Response<Frames>, Status> {
+        self.open_session(peer(&request)?, request.into_inner().boxed(), true).map(Response::new)
+    }
 }
 
 #[tonic::async_trait]
 impl Mesh for MeshService {
-    type SyncStream = ReceiverStream<Result<pb::SyncResponse, Status>>;
+    type SyncStream = BoxStream<'static, Result<pb::SyncResponse, Status>>;
 
     async fn sync(&self, request: Request<Streaming<pb::SyncRequest>>) -> Result<Response<Self::SyncStream>, Status> {
-        let node = peer(&request)?;
-        let room = Arc::clone(&self.sessions).try_acquire_owned();
-        let permit = room.map_err(|_| Status::resource_exhausted("too many followers; ask another peer"))?;
-        let (frames, stream) = mpsc::channel(FRAMES);
-        let session = SyncSession { shared: self.clone(), node, frames };
-        self.tracker.spawn(async move {
-            session.run(request.into_inner()).await;
-            drop(permit);
-        });
-        Ok(Response::new(ReceiverStream::new(stream)))
+        let frames = self.open_session(peer(&request)?, request.into_inner().map_ok(Into::into).boxed(), false)?;
+        Ok(Response::new(frames.map_ok(|frame| frame.base.unwrap_or_default()).boxed()))
     }
 
     async fn fetch_keys(

@@ -1,113 +1,166 @@
-//! The serving end of one follower's Sync stream. It remembers only the last version sent, so a slow follower gets one
+//! The serving end of one follower's stream. It remembers only the last version sent, so a slow follower gets one
 //! merged delta or a full snapshot instead of a growing queue.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::StreamExt as _;
+use futures_util::stream::BoxStream;
 use meshgate_core::replica::{FollowerState, Serve};
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
 use pb::sync_request::Message;
 use tokio::sync::{Notify, mpsc};
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval, timeout, timeout_at};
-use tonic::{Status, Streaming};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout, timeout_at};
+use tonic::Status;
 
 use super::acks::FollowerSession;
+use super::delta_log::Delta;
 use super::frames::{self, Hello};
-use super::replica::Published;
+use super::placement::Placement;
 use super::server::MeshService;
-use super::transfer;
+use super::transfer::{self, Compressed};
+use super::types::Applied;
+use super::uplink::UplinkShare;
 
 /// Timeout for a new stream's `Hello`.
 const HELLO_WAIT: Duration = Duration::from_secs(5);
-/// The keep-alive interval.
-const ANNOUNCE_EVERY: Duration = Duration::from_millis(500);
+/// A keep-alive is sent after this long without an update.
+const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 /// A follower that reads no frame for this long is disconnected.
 const STALL: Duration = Duration::from_secs(15);
 
 /// Deltas of at least this size are sent to a limited number of followers at a time.
 pub(super) const LARGE_DELTA: usize = 256 * 1024;
 
+/// The requests of a stream.
+pub(super) type Requests = BoxStream<'static, Result<pb::FollowRequest, Status>>;
+
 /// The follower is gone, or too slow.
 struct FollowerGone;
 
-/// The server's side of one Sync stream.
+/// The server's side of one stream.
 pub(super) struct SyncSession {
     pub(super) shared: MeshService,
     pub(super) node: NodeName,
-    pub(super) frames: mpsc::Sender<Result<pb::SyncResponse, Status>>,
+    /// False for a follower of 0.3.0 or earlier, which gets only the `base` of each frame.
+    pub(super) can_unpack: bool,
+    pub(super) frames: mpsc::Sender<Result<pb::FollowResponse, Status>>,
+}
+
+/// What the reading and the writing half of a session share.
+struct Link<'a> {
+    follower: FollowerSession,
+    placement: Placement<'a>,
+    /// Set if this peer is the follower's relay.
+    uplink: Option<UplinkShare>,
+    resend: Notify,
 }
 
 impl SyncSession {
     /// Serves the follower until either side ends.
-    pub(super) async fn run(self, mut requests: Streaming<pb::SyncRequest>) {
-        let first = timeout(HELLO_WAIT, requests.message()).await;
-        let Some(hello) = first.ok().and_then(Result::ok).flatten().as_ref().and_then(frames::read_hello) else {
-            let _ = self.frames.try_send(Err(Status::invalid_argument("the first message must be Hello")));
-            return;
+    pub(super) async fn run(self, mut requests: Requests) {
+        let first = timeout(HELLO_WAIT, requests.next()).await.ok().flatten().and_then(Result::ok).unwrap_or_default();
+        let Some(hello) = first.base.as_ref().and_then(frames::read_hello) else {
+            return self.refuse(Status::invalid_argument("the first message must be Hello"));
         };
+        let mut uplink = None;
+        if let Some((stream, sealed)) = first.relay_stream.zip(first.sealed.clone()) {
+            uplink = self.shared.uplink.join(stream, sealed.ticket).filter(|share| share.forward(sealed));
+            if uplink.is_none() {
+                return self.refuse(Status::unavailable("this peer no longer relays; ask the leader"));
+            }
+        }
         tracing::info!(node = %self.node, instance = %hello.instance, held = %hello.held, "a follower connected");
-        let follower = self.shared.registry.open(self.node.clone(), hello.instance, hello.fence);
-        let resend = Notify::new();
+        let link = Link {
+            follower: self.shared.registry.open(self.node.clone(), hello.instance, hello.fence),
+            placement: Placement::new(&self.shared.relays, &self.node, &first, self.head()),
+            uplink,
+            resend: Notify::new(),
+        };
+        drop(first);
         tokio::select! {
-            () = read(&mut requests, &follower, &resend) => {}
-            _ = self.write(hello, &resend) => {}
+            () = link.read(&mut requests) => {}
+            _ = self.write(hello, &link) => {}
+            () = link.relay_ended() => {}
             () = self.shared.ended.cancelled() => {}
         }
         tracing::info!(node = %self.node, "a follower disconnected");
     }
 
+    fn refuse(&self, status: Status) {
+        let _ = self.frames.try_send(Err(status));
+    }
+
     /// Sends updates and keep-alives until the follower is gone.
-    async fn write(&self, hello: Hello, resend: &Notify) -> Result<(), FollowerGone> {
-        let mut published = self.shared.published.clone();
+    async fn write(&self, hello: Hello, link: &Link<'_>) -> Result<(), FollowerGone> {
+        let mut applied = self.shared.applied.clone();
         let mut tick = interval(ANNOUNCE_EVERY);
         tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut serving = FollowerState::new(hello.held, hello.want_full);
+        let mut is_current = false;
+        // Other followers can use the compressed snapshot for as long as a session keeps it.
+        let mut kept: Option<Arc<Compressed>> = None;
         loop {
-            let now = published.borrow_and_update().clone();
-            if let Some(now) = now {
-                let sent = match serving.next(now.applied.id()) {
-                    Serve::Nothing => None,
-                    Serve::Delta => Some(self.send_delta(&now, serving.sent(), &mut tick).await?),
-                    Serve::Full => Some(self.send_snapshot(&mut tick).await?),
-                };
-                sent.into_iter().for_each(|head| serving.has(head));
-            }
-            tokio::select! {
-                changed = published.changed() => changed.map_err(|_| FollowerGone)?,
-                () = resend.notified() => serving.resend(),
-                _ = tick.tick() => self.announce().await?,
+            kept.take_if(|snapshot| snapshot.is_old());
+            let now = applied.borrow_and_update().clone();
+            let next = now.as_ref().map_or(Serve::Nothing, |now| serving.next(now.id()));
+            let delta =
+                now.filter(|_| next == Serve::Delta).and_then(|now| self.delta(serving.sent(), &now, is_current));
+            if let Some(delta) = delta {
+                serving.has(self.send_delta(delta, &mut tick).await?);
+                tick.reset();
+            } else if let Some(redirect) = link.placement.place(&link.follower) {
+                // The delta came first, because a relay's log may be too short for it. A relay can send a full snapshot.
+                return self.redirect(redirect).await;
+            } else if next != Serve::Nothing {
+                serving.has(kept.insert(self.send_snapshot(serving.sent(), &mut tick).await?).head.id());
+                is_current = false;
+            } else {
+                is_current = true;
+                tokio::select! {
+                    changed = applied.changed() => changed.map_err(|_| FollowerGone)?,
+                    () = link.resend.notified() => serving.resend(),
+                    _ = tick.tick() => self.announce().await?,
+                }
             }
         }
     }
 
-    /// Sends a delta if the log has one, or else a full snapshot. Returns the version that was sent.
-    async fn send_delta(
-        &self,
-        now: &Published,
-        held: SnapshotId,
-        tick: &mut Interval,
-    ) -> Result<SnapshotId, FollowerGone> {
-        let Some(delta) = now.log.since(held) else { return self.send_snapshot(tick).await };
-        if delta.bytes() < LARGE_DELTA {
-            self.send(frames::delta(&delta)).await?;
+    /// The delta for a follower that has `held`, if the log has one.
+    ///
+    /// A follower that `was_current` on this stream gets recent commits one by one, so that its own log has every version
+    /// at which others may turn to it. Any other skips to the newest, because an earlier one may be what crashed it.
+    fn delta(&self, held: SnapshotId, now: &Applied, was_current: bool) -> Option<Arc<Delta>> {
+        // A follower may refuse an earlier epoch or an earlier CA.
+        let has_current_signer = |it: &Delta| it.commit.head.leader_certificate() == now.head.leader_certificate();
+        let next = self.shared.log.after(held).filter(|delta| was_current && has_current_signer(delta));
+        next.or_else(|| self.shared.log.since(held, &now.head, &now.snapshot))
+    }
+
+    /// Returns the version that was sent.
+    async fn send_delta(&self, delta: Arc<Delta>, tick: &mut Interval) -> Result<SnapshotId, FollowerGone> {
+        let (head, can_unpack) = (delta.commit.head.id(), self.can_unpack);
+        if delta.bytes < LARGE_DELTA {
+            self.send(delta_frame(&delta, can_unpack)).await?;
         } else {
             let _turn = self.with_keep_alive(tick, self.shared.large_deltas.acquire()).await?;
-            self.send(frames::delta(&delta)).await?;
+            let encoding = tokio::task::spawn_blocking(move || delta_frame(&delta, can_unpack));
+            self.send(self.with_keep_alive(tick, encoding).await?.map_err(|_| FollowerGone)?).await?;
             // Hold the permit until the delta has left. The queue holds one frame, so the second keep-alive is accepted
             // only when the connection has capacity again.
             self.announce().await?;
             self.announce().await?;
         }
         self.shared.metrics.sent("delta");
-        Ok(delta.head.id())
+        Ok(head)
     }
 
-    async fn send_snapshot(&self, tick: &mut Interval) -> Result<SnapshotId, FollowerGone> {
+    /// Sends a full snapshot to a follower that has at most `held`, and returns that snapshot.
+    async fn send_snapshot(&self, held: SnapshotId, tick: &mut Interval) -> Result<Arc<Compressed>, FollowerGone> {
         let Some(turn) = self.shared.snapshots.request(&self.node) else {
-            let _ =
-                self.frames.try_send(Err(Status::resource_exhausted("the snapshot queue is full; ask another peer")));
+            self.refuse(Status::resource_exhausted("the snapshot queue is full; ask another peer"));
             return Err(FollowerGone);
         };
         if !self.with_keep_alive(tick, turn.acquired()).await? {
@@ -115,16 +168,14 @@ impl SyncSession {
         }
         let begun = Instant::now();
         // Use the latest state, which may have changed during the wait for a slot.
-        let now = self.shared.published.borrow().clone().ok_or(FollowerGone)?;
-        let snapshot = now.applied.snapshot.clone();
-        let compressing = tokio::task::spawn_blocking(move || transfer::compress(&snapshot));
-        let chunks =
-            self.with_keep_alive(tick, compressing).await?.map_err(|_| FollowerGone)?.map_err(|_| FollowerGone)?;
-        let bytes = chunks.iter().map(bytes::Bytes::len).sum();
+        let now = self.shared.applied.borrow().clone().ok_or(FollowerGone)?;
+        let compressing = self.shared.compressed.get(now, held, &self.shared.log);
+        let snapshot = self.with_keep_alive(tick, compressing).await?.ok_or(FollowerGone)?;
+        let bytes = snapshot.bytes();
         // One deadline for the whole transfer, so that a slow follower cannot hold the slot.
         let deadline = begun + transfer::time_limit(bytes as u64);
         tokio::select! {
-            sent = timeout_at(deadline, self.send_chunks(&now, chunks, bytes)) => sent.map_err(|_| {
+            sent = timeout_at(deadline, self.send_chunks(&snapshot)) => sent.map_err(|_| {
                 tracing::info!(node = %self.node, bytes, "snapshot transfer timed out; disconnecting the follower");
                 FollowerGone
             })??,
@@ -132,15 +183,25 @@ impl SyncSession {
             () = turn.replaced() => return Err(FollowerGone),
         }
         self.shared.metrics.sent("snapshot");
-        Ok(now.applied.id())
+        Ok(snapshot)
     }
 
-    async fn send_chunks(&self, now: &Published, chunks: Vec<bytes::Bytes>, bytes: usize) -> Result<(), FollowerGone> {
-        self.send(frames::start(&now.applied.head, now.applied.snapshot.len(), bytes)).await?;
-        for chunk in chunks {
-            self.send(frames::chunk(chunk)).await?;
+    async fn send_chunks(&self, snapshot: &Compressed) -> Result<(), FollowerGone> {
+        self.send(frames::start(&snapshot.head, snapshot.leaves, snapshot.bytes()).into()).await?;
+        for chunk in &snapshot.chunks {
+            self.send(frames::chunk(chunk.clone()).into()).await?;
         }
-        self.send(frames::end()).await
+        self.send(frames::end().into()).await
+    }
+
+    async fn redirect(&self, redirect: pb::Redirect) -> Result<(), FollowerGone> {
+        tracing::debug!(node = %self.node, relay = redirect.relay, "redirecting a follower");
+        let mut frame = pb::FollowResponse::default();
+        frame.redirect = Some(redirect);
+        self.send(frame).await?;
+        // The follower closes the stream once it has read the redirect.
+        sleep(STALL).await;
+        Ok(())
     }
 
     /// Awaits slow work, and sends keep-alives to the follower meanwhile.
@@ -154,12 +215,15 @@ impl SyncSession {
         }
     }
 
-    async fn announce(&self) -> Result<(), FollowerGone> {
-        let now: Option<Arc<Published>> = self.shared.published.borrow().clone();
-        self.send(frames::announce(now.map_or_else(SnapshotId::default, |now| now.applied.id()))).await
+    fn head(&self) -> SnapshotId {
+        self.shared.applied.borrow().as_ref().map_or_else(SnapshotId::default, |now| now.id())
     }
 
-    async fn send(&self, frame: pb::SyncResponse) -> Result<(), FollowerGone> {
+    async fn announce(&self) -> Result<(), FollowerGone> {
+        self.send(frames::announce(self.head()).into()).await
+    }
+
+    async fn send(&self, frame: pb::FollowResponse) -> Result<(), FollowerGone> {
         match timeout(STALL, self.frames.send(Ok(frame))).await {
             Ok(Ok(())) => Ok(()),
             _ => Err(FollowerGone),
@@ -167,14 +231,40 @@ impl SyncSession {
     }
 }
 
-/// Reads acknowledgements until the stream ends.
-async fn read(requests: &mut Streaming<pb::SyncRequest>, follower: &FollowerSession, resend: &Notify) {
-    while let Ok(Some(request)) = requests.message().await {
-        match request.message {
-            Some(Message::Ack(ack)) => follower.ack(frames::read_ack(ack)),
-            Some(Message::Resend(_)) => resend.notify_one(),
-            // Ignore a second `Hello`, and message types of newer versions.
-            Some(Message::Hello(_)) | None => {}
+fn delta_frame(delta: &Delta, can_unpack: bool) -> pb::FollowResponse {
+    let mut frame = pb::FollowResponse::default();
+    frame.packed = can_unpack.then(|| delta.packed()).flatten();
+    frame.base = frame.packed.is_none().then(|| frames::delta(&delta.commit));
+    frame
+}
+
+impl Link<'_> {
+    /// Reads acknowledgements until the stream ends.
+    async fn read(&self, requests: &mut Requests) {
+        while let Some(Ok(mut request)) = requests.next().await {
+            let mut applied = None;
+            match request.base.take().and_then(|base| base.message) {
+                Some(Message::Ack(ack)) => {
+                    let ack = frames::read_ack(ack);
+                    applied = Some(ack.applied);
+                    self.follower.ack(ack);
+                }
+                Some(Message::Resend(_)) => self.resend.notify_one(),
+                // Ignore a second `Hello`, and message types of newer versions.
+                Some(Message::Hello(_)) | None => {}
+            }
+            self.placement.take(&request, applied);
+            if self.uplink.as_ref().zip(request.sealed).is_some_and(|(uplink, sealed)| !uplink.forward(sealed)) {
+                return;
+            }
+        }
+    }
+
+    /// Returns when this peer can no longer be the follower's relay, if it is that.
+    async fn relay_ended(&self) {
+        match &self.uplink {
+            Some(uplink) => uplink.ended().await,
+            None => std::future::pending().await,
         }
     }
 }

@@ -13,14 +13,12 @@ use meshgate_runtime::handover::Handover;
 use meshgate_wire::{Commit, LeafChange, SignedHeader, Snapshot};
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
-use tokio::time::MissedTickBehavior;
 
 use super::acks::{AckSource, FollowerRegistry, Followers};
 use super::apply;
 use super::client::ClientTask;
-use super::delta_log::DeltaLog;
 use super::metrics::{Metrics, Reason};
-use super::replica::{Content, KeyCheck, Offer, Published, Replica, StateChannels, check_keys};
+use super::replica::{Content, KeyCheck, Offer, Replica, StateChannels, check_keys};
 use super::server::{MeshService, ServerTask};
 use super::store::{CrashMarker, Store};
 use super::types::{Applied, LiveReport, Origin, RefusedCommit, ReplicaConfig};
@@ -29,11 +27,10 @@ use super::types::{Applied, LiveReport, Origin, RefusedCommit, ReplicaConfig};
 const COMMITS: usize = 16;
 /// Capacity of the queue of updates from sources. There is one source at a time.
 const OFFERS: usize = 2;
-/// Interval of the check that fetches missing private keys.
+/// The time until the next check that fetches missing private keys, after an update and while keys are missing.
 const KEYS_RETRY: Duration = Duration::from_secs(1);
-
-/// Interval of the check for slow disk writes.
-const DISK_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// The interval of the check for missing private keys while nothing changes and none is missing.
+const KEYS_IDLE: Duration = Duration::from_secs(5);
 
 /// The handles through which the rest of the process reads the state and the reconciler commits to it.
 pub struct Handles {
@@ -89,7 +86,7 @@ pub fn start_shared(config: ReplicaConfig, registry: &mut Registry, handover: Ha
     let (marker, quarantine) = CrashMarker::open(&config.marker_dir, &config.state_dir);
     (0..loaded.damaged).for_each(|_| metrics.rejected(Reason::Disk));
     let outlets = StateChannels::new(Table::at(config.place), loaded.fence);
-    let followers = FollowerRegistry::new(metrics.clone());
+    let followers = FollowerRegistry::new(metrics.followers.clone());
     let (commits, commits_in) = mpsc::channel(COMMITS);
     let (offers, offers_in) = mpsc::channel(OFFERS);
     let refused = watch::Sender::new(None);
@@ -102,7 +99,7 @@ pub fn start_shared(config: ReplicaConfig, registry: &mut Registry, handover: Ha
         followers: followers.followers(),
         persist_failed: store.failed(),
     };
-    let client = ClientTask {
+    let mut client = ClientTask {
         node: config.node.clone(),
         instance: config.instance,
         dialer: config.dialer,
@@ -114,10 +111,8 @@ pub fn start_shared(config: ReplicaConfig, registry: &mut Registry, handover: Ha
         offers,
         metrics: metrics.clone(),
         handover,
+        uplink: None,
     };
-    let published: watch::Receiver<Option<Arc<Published>>> = outlets.published.subscribe();
-    let service =
-        MeshService::new(published, Arc::clone(&followers), metrics.clone(), config.key_lookup, config.forward);
     let mut replica = Replica {
         rules: Rules::start(None, loaded.fence, Snapshot::default().roots()),
         mesh_id: config.mesh_id,
@@ -131,12 +126,14 @@ pub fn start_shared(config: ReplicaConfig, registry: &mut Registry, handover: Ha
         current: None,
         held: Default::default(),
         last_good: loaded.last_good,
-        log: DeltaLog::default(),
+        log: Arc::default(),
         missing_keys: Vec::new(),
     };
     if let Some((head, snapshot)) = loaded.state {
         replica.bootstrap(head, snapshot, begun);
     }
+    let service = MeshService::new(&replica, Arc::clone(&followers), config.key_lookup, config.forward);
+    client.uplink = Some(Arc::clone(&service.uplink));
     let replica = ReplicaTask {
         node: config.node,
         instance: config.instance,
@@ -184,10 +181,12 @@ impl ReplicaTask {
             AckSource::new(self.replica.outlets.applied.subscribe(), self.live.clone()),
         );
         let following_role = self.replica.store.follow_role();
+        let watching_writes = self.replica.store.watch_writes();
         tokio::select! {
             () = self.process_updates(&drain) => {}
             () = acknowledging => {}
             () = following_role => {}
+            () = watching_writes => {}
         }
         self.replica.store.close().await;
     }
@@ -197,8 +196,7 @@ impl ReplicaTask {
         let mut alarm = self.replica.store.failed();
         alarm.mark_changed();
         let mut keys = self.next_keys(Duration::ZERO);
-        let mut look = tokio::time::interval(DISK_CHECK_INTERVAL);
-        look.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut is_idle = false;
         loop {
             tokio::select! {
                 biased;
@@ -207,13 +205,17 @@ impl ReplicaTask {
                 Some(offer) = self.offers.recv() => self.offer(offer).await,
                 look = &mut keys => {
                     self.replica.record_key_check(look);
-                    keys = self.next_keys(KEYS_RETRY);
+                    is_idle = self.replica.missing_keys.is_empty();
+                    keys = self.next_keys(if is_idle { KEYS_IDLE } else { KEYS_RETRY });
+                    continue;
                 }
-                _ = look.tick() => self.replica.store.check_stall(),
                 Ok(()) = alarm.changed() => {
                     let failed = alarm.borrow_and_update().is_some();
                     self.replica.metrics.persist_failed.set(i64::from(failed));
                 }
+            }
+            if std::mem::take(&mut is_idle) {
+                keys = self.next_keys(KEYS_RETRY);
             }
         }
     }

@@ -26,7 +26,7 @@ use meshgate_core::snapshot::Key;
 use meshgate_runtime::handover::Handover;
 use meshgate_wire::{Commit, LeaderVerifier, SignedHeader, Snapshot};
 use parking_lot::{Mutex, MutexGuard};
-use tokio::sync::{oneshot, watch};
+use tokio::sync::{Notify, oneshot, watch};
 
 pub(super) use marker::CrashMarker;
 pub(super) use meshgate_core::replica::ResourceFingerprint;
@@ -40,6 +40,9 @@ const FENCE_WAIT: Duration = Duration::from_secs(2);
 
 /// A write that takes longer than this raises the alarm, because a machine crash would lose that much.
 const LATE: Duration = Duration::from_secs(2);
+
+/// The interval at which a write that is in progress is compared with [`LATE`].
+const WRITE_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// How long shutdown waits for the last writes.
 const CLOSE_WAIT: Duration = Duration::from_secs(2);
@@ -84,6 +87,7 @@ struct Shared {
     /// The alarm: the reason why the state cannot be persisted, if any.
     failed: watch::Sender<Option<String>>,
     work: Mutex<WriterProgress>,
+    write_began: Notify,
     handover: Handover,
 }
 
@@ -104,6 +108,7 @@ impl Shared {
     /// Records the start of a write that has been pending since `since`.
     fn begins(&self, since: Instant) {
         self.work().since = Some(since);
+        self.write_began.notify_one();
     }
 
     /// Records the end of a write. Returns true if it is the first timely one after a slow-write alarm.
@@ -186,6 +191,7 @@ impl Store {
             last_good: Mutex::new(None),
             failed: watch::Sender::new(None),
             work: Mutex::default(),
+            write_began: Notify::new(),
             handover: handover.clone(),
         });
         let found = match std::fs::create_dir_all(dir) {
@@ -235,9 +241,18 @@ impl Store {
         }
     }
 
-    /// Raises the alarm if a write hangs. Call it about once a second.
-    pub(super) fn check_stall(&self) {
-        self.shared.check_stall(Instant::now());
+    /// Raises the alarm whenever a write hangs. Never returns.
+    pub(super) fn watch_writes(&self) -> impl Future<Output = ()> + use<> {
+        let shared = Arc::clone(&self.shared);
+        async move {
+            loop {
+                shared.write_began.notified().await;
+                while shared.work().since.is_some() {
+                    tokio::time::sleep(WRITE_CHECK_INTERVAL).await;
+                    shared.check_stall(Instant::now());
+                }
+            }
+        }
     }
 
     /// Sets the last known good versions of held-back resources. They are written before the next commit.

@@ -151,6 +151,7 @@ async fn a_dead_thread_raises_the_alarm() {
 }
 
 #[tokio::test]
+#[allow(clippy::await_holding_lock, reason = "the lock stands for a disk that hangs")]
 async fn a_write_that_hangs_raises_the_alarm_until_one_is_in_time() {
     let dir = tempfile::tempdir().unwrap();
     let (store, _) = Store::open(dir.path(), "mesh", &NoLeader, &Handover::default());
@@ -161,11 +162,11 @@ async fn a_write_that_hangs_raises_the_alarm_until_one_is_in_time() {
         // Holding this lock blocks the thread when it reads the state for a new base.
         let _held = store.shared.latest.lock();
         assert!(store.queue.send(Command::Close(oneshot::channel().0)).is_ok());
-        while failed.borrow().is_none() {
-            std::thread::sleep(Duration::from_millis(10));
-            store.shared.check_stall(Instant::now() + 2 * LATE);
+        let alarm = tokio::time::timeout(Duration::from_secs(30), failed.wait_for(Option::is_some));
+        tokio::select! {
+            () = store.watch_writes() => {}
+            raised = alarm => drop(raised),
         }
-        store.check_stall();
         assert!(failed.borrow().as_deref().is_some_and(|why| why.contains("slow")), "{failed:?}");
     }
     tokio::time::timeout(Duration::from_secs(10), failed.wait_for(Option::is_none)).await.unwrap().unwrap();

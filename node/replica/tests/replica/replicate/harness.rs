@@ -201,6 +201,10 @@ pub struct Peer {
 
 impl Peer {
     pub async fn start(node: &str, dir: &Path) -> Peer {
+        Peer::start_with_relays(node, dir, meshgate_core::replica::DEFAULT_RELAYS).await
+    }
+
+    pub async fn start_with_relays(node: &str, dir: &Path, relays: usize) -> Peer {
         let view = watch::Sender::new(Arc::default());
         let live = watch::Sender::new(LiveReport::always());
         let services = Arc::new(Services::default());
@@ -228,7 +232,7 @@ impl Peer {
         tasks.spawn(parts.replica.run(drain.clone()));
         tasks.spawn(parts.client.run(drain.clone()));
         tasks.spawn(async move {
-            parts.server.run(incoming, drain).await;
+            parts.server.with_relays(relays).run(incoming, drain).await;
             accepting.shutdown().await;
         });
         Peer { node: node.into(), address, handles, registry, view, live, services, control, tasks }

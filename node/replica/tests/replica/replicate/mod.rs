@@ -5,6 +5,7 @@
 mod disk;
 mod harness;
 mod liars;
+mod relays;
 
 use bytes::Bytes;
 use meshgate_core::snapshot::{
