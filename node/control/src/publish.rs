@@ -7,10 +7,11 @@ use bytes::Bytes;
 use meshgate_core::intent::Severity;
 use meshgate_core::object::Finding;
 use meshgate_core::resource::Resource;
-use meshgate_core::snapshot::{Key, SnapshotHeader, SnapshotId};
+use meshgate_core::snapshot::{Key, SnapshotHeader, SnapshotId, feature};
 use meshgate_wire::{Commit, HeaderSigner, LeafChange, LeafError, Snapshot, encode_resource, generation, sign};
 
-use crate::quota::{MESH, OverQuotaChanges, Usage, admit};
+use crate::ReplicaView;
+use crate::quota::{OverQuotaChanges, Usage, admit, capacity};
 use crate::status_store::object_of;
 
 /// Code of the finding about a resource that is too large.
@@ -28,6 +29,8 @@ pub(crate) type Resources = BTreeMap<Key, Option<Resource>>;
 pub(crate) struct Publisher<'a> {
     mesh_id: String,
     signer: &'a dyn HeaderSigner,
+    /// Knows the versions of the peers. Those of 0.3.0 and earlier lack [`feature::EDGE_CONDITIONS`].
+    replica: Option<&'a dyn ReplicaView>,
     head: SnapshotId,
     next: SnapshotId,
     snapshot: Snapshot,
@@ -47,7 +50,12 @@ impl<'a> Publisher<'a> {
         let (head, snapshot) = held;
         let (refused, waiting) = Default::default();
         let usage = Usage::of(&snapshot);
-        Publisher { mesh_id: mesh_id.to_owned(), signer, head, next, snapshot, usage, refused, waiting }
+        Publisher { mesh_id: mesh_id.to_owned(), signer, replica: None, head, next, snapshot, usage, refused, waiting }
+    }
+
+    /// Keeps the snapshot within what the peers in `replica`'s mesh accept.
+    pub(crate) fn for_peers_of(self, replica: &'a dyn ReplicaView) -> Self {
+        Publisher { replica: Some(replica), ..self }
     }
 
     /// Findings about resources that are too large to replicate or exceed a quota. Their previous versions stay in use.
@@ -97,7 +105,10 @@ impl<'a> Publisher<'a> {
             changes.extend(self.change(key.clone(), resource.as_mut()));
         }
         changes.extend(self.waiting.values().map(|(change, _)| change.clone()));
-        self.waiting = admit(&self.snapshot, &self.usage, &mut changes, MESH);
+        let has_released_peers =
+            || self.replica.is_some_and(|it| !it.peers_without(feature::EDGE_CONDITIONS).is_empty());
+        let capacity = capacity(&self.snapshot, changes.len(), &has_released_peers);
+        self.waiting = admit(&self.snapshot, &self.usage, &mut changes, capacity);
         if changes.is_empty() && !force {
             return Ok(None);
         }

@@ -15,7 +15,17 @@ pub(super) struct Size {
 }
 
 /// The capacity of a snapshot.
-pub(super) const MESH: Size = Size { resources: MAX_LEAVES, bytes: MAX_SNAPSHOT_BYTES };
+const MESH: Size = Size { resources: MAX_LEAVES, bytes: MAX_SNAPSHOT_BYTES };
+
+/// The capacity up to 0.3.0, whose peers refuse a larger snapshot.
+const RELEASED: Size = Size { resources: 200_000, bytes: MAX_SNAPSHOT_BYTES };
+
+/// The capacity for a commit of `changes` on top of `published`. Released peers hold the mesh to their own capacity, unless it
+/// has outgrown that already.
+pub(super) fn capacity(published: &Snapshot, changes: usize, has_released_peers: &dyn Fn() -> bool) -> Size {
+    let could_matter = published.len() + changes > RELEASED.share().limit(QuotaClass::New).resources;
+    if could_matter && published.len() <= RELEASED.resources && has_released_peers() { RELEASED } else { MESH }
+}
 
 impl Size {
     /// The quota of one namespace.
@@ -52,12 +62,12 @@ pub(super) enum QuotaExceeded {
     /// Its namespace has reached its quota.
     #[error(
         "namespace {0} has reached its limit of half the mesh's capacity ({resources} resources, {mebibytes} MiB)",
-        resources = MESH.share().resources, mebibytes = MESH.share().bytes >> 20
+        resources = .1.resources, mebibytes = .1.bytes >> 20
     )]
-    Namespace(Arc<str>),
+    Namespace(Arc<str>, Size),
     /// The snapshot as a whole is full.
-    #[error("the mesh is full ({} resources, {} MiB)", MESH.resources, MESH.bytes >> 20)]
-    Mesh,
+    #[error("the mesh is full ({resources} resources, {mebibytes} MiB)", resources = .0.resources, mebibytes = .0.bytes >> 20)]
+    Mesh(Size),
 }
 
 /// The changes that are over quota, with the reason.
@@ -131,12 +141,12 @@ pub(super) fn admit(
         let grows = after > before;
         // Cluster-scoped resources count toward no namespace's quota.
         if grows && !change.key.namespace.is_empty() && !limit(mesh.share()).fits(next_of) {
-            let why = QuotaExceeded::Namespace(Arc::clone(&change.key.namespace));
+            let why = QuotaExceeded::Namespace(Arc::clone(&change.key.namespace), mesh.share());
             waiting.insert(change.key.clone(), (change.clone(), why));
             return false;
         }
         if grows && !limit(mesh).fits(next) {
-            waiting.insert(change.key.clone(), (change.clone(), QuotaExceeded::Mesh));
+            waiting.insert(change.key.clone(), (change.clone(), QuotaExceeded::Mesh(mesh)));
             return false;
         }
         (all, *of) = (next, next_of);
@@ -210,7 +220,7 @@ mod tests {
         let waiting = publish(&mut published, [routes("greedy", 0..100), routes("shop", 0..5)].concat());
         assert!(waiting.keys().all(|key| &*key.namespace == "greedy"), "{:?}", waiting.keys());
         assert_eq!((published.len(), waiting.len()), (30 + 5, 70));
-        assert!(waiting.values().all(|(_, why)| *why == QuotaExceeded::Namespace("greedy".into())));
+        assert!(waiting.values().all(|(_, why)| *why == QuotaExceeded::Namespace("greedy".into(), SMALL.share())));
         assert!(publish(&mut published, routes("shop", 5..20)).is_empty());
     }
 
@@ -231,7 +241,7 @@ mod tests {
         }
         assert_eq!(published.len(), 60);
         let waiting = publish(&mut published, routes("d", 0..1));
-        assert_eq!(waiting.values().next().unwrap().1, QuotaExceeded::Mesh);
+        assert_eq!(waiting.values().next().unwrap().1, QuotaExceeded::Mesh(SMALL));
         assert!(publish(&mut published, vec![change(Kind::HttpRoute, "a", 0, 1000)]).is_empty(), "one that there is");
         let pods = (0..5).map(|name| change(Kind::Workload, "a", name, 10)).collect();
         assert_eq!(publish(&mut published, pods).len(), 3);
@@ -256,6 +266,14 @@ mod tests {
             bytes: namespaced.iter().map(|(count, bytes)| count * bytes).sum(),
         };
         assert!(MESH.share().limit(QuotaClass::New).fits(size), "{size:?}");
+    }
+
+    #[test]
+    fn a_mesh_with_released_peers_does_not_outgrow_them() {
+        let empty = Snapshot::default();
+        assert_eq!(capacity(&empty, 300_000, &|| true).resources, 200_000);
+        assert_eq!(capacity(&empty, 300_000, &|| false), MESH);
+        assert_eq!(capacity(&empty, 90_000, &|| unreachable!("a small mesh does not look at its peers")), MESH);
     }
 
     #[test]
