@@ -136,6 +136,10 @@ struct Run {
     /// With 0 it ends with its tunnel.
     #[arg(long, env = "MESHGATE_RESUME_SECONDS", value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(..=3600))]
     resume_seconds: Option<u64>,
+    /// How many gateways get changes from the leader, and pass them on to the other gateways. The default is 128.
+    /// With 0 all get them from the leader. Only reconcilers use it.
+    #[arg(long, env = "MESHGATE_RELAYS", value_name = "COUNT")]
+    relays: Option<u16>,
     /// Let a crash reset the connections of enrolled pods. That saves the cost of protecting them.
     #[arg(long, env = "MESHGATE_NO_CRASH_PROTECTION")]
     no_crash_protection: bool,
@@ -165,6 +169,7 @@ impl Run {
         options.startup_file = self.startup_file;
         options.trial = std::time::Duration::from_secs(self.trial_seconds.into());
         options.resume_timeout = self.resume_seconds.map(std::time::Duration::from_secs);
+        options.relays = self.relays.map(usize::from);
         options.no_crash_protection = self.no_crash_protection;
         options.accepted_policies = self.accepted_policies;
         options.release_memory = Some(|| allocator::mi_collect(true));

@@ -78,6 +78,15 @@ pub trait ReplicaView: Send + Sync {
     fn head(&self) -> SnapshotId;
     /// The newest head that any live peer announces, including this one. It is unverified, so only a hint.
     fn newest(&self) -> SnapshotId;
+    /// The number of peers that follow this one, directly or through a relay.
+    fn followers(&self) -> usize {
+        0
+    }
+    /// Whether the replica is known to have refused no commit since its last applied head. It is then only slow if it
+    /// lags behind the leader's session.
+    fn accepts_commits(&self) -> bool {
+        false
+    }
     /// Whether some peer is too old to support TLS hosts as separate resources.
     fn has_older_peers(&self) -> bool {
         false
@@ -200,6 +209,13 @@ impl LeaderHandle {
         let mut progress = self.claims.subscribe();
         self.wake();
         progress.wait_for(Option::is_some).await.ok()?.clone()
+    }
+
+    /// The oldest version that a gateway may hold while the enrolled pods among `sandboxes` start on `node`, without
+    /// sending them plain text from strict pods. `None` if only the current version will do. Call it after
+    /// [`LeaderHandle::catch_up`].
+    pub fn oldest_safe_head(&self, node: &str, sandboxes: &[Sandbox]) -> Option<SnapshotId> {
+        self.claims.published.oldest_safe_head(node, sandboxes)
     }
 
     fn wake(&self) {

@@ -2,6 +2,7 @@
 
 mod closed_routes;
 mod first_read;
+mod replica_progress;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use anyhow::{Context, anyhow};
 use meshgate_api::manifests::Batch;
 use meshgate_core::compile::{AmbientMode, Compilation, Compiler};
 use meshgate_core::object::{Finding, ObjectKind, ObjectRef, Spec};
-use meshgate_core::replica::first_rev;
+use meshgate_core::replica::{CommitPace, first_rev};
 use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_runtime::drain::{Drain, Phase};
 use tokio::sync::{mpsc, watch};
@@ -19,6 +20,7 @@ use tracing::info;
 
 use self::closed_routes::ClosedRoutes;
 use self::first_read::{LastReadError, first};
+use self::replica_progress::ReplicaProgress;
 use super::elect::Term;
 use super::private_keys::PrivateKeys;
 use super::publish::{PendingChange, Publisher, Resources};
@@ -87,7 +89,8 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         config,
         term,
         store: &desk.store,
-        publisher,
+        publisher: publisher.for_peers_of(config.replica.as_ref()),
+        pace: CommitPace::default(),
         compiler,
         private_keys: PrivateKeys::default(),
         node_sets,
@@ -111,30 +114,6 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
     let ended = published.and_then(|()| session.follow(source.as_mut(), &mut desk.waiting, &mut desk.queries, drain));
     source.leave(session.read());
     ended
-}
-
-/// How long this peer's own replica may take to apply what was published.
-const APPLY_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// Checks that this peer's own replica applies the commits. If it applied a late head of the old leader between the
-/// start of the term and the first commit, it cannot, and the session must restart.
-struct ReplicaProgress {
-    head: SnapshotId,
-    since: Instant,
-}
-
-impl ReplicaProgress {
-    fn check(&mut self, publisher: &Publisher<'_>, config: &ReconcileConfig) -> anyhow::Result<()> {
-        let (published, held) = (publisher.head(), config.replica.head());
-        if held >= published || held != self.head {
-            *self = ReplicaProgress { head: held, since: Instant::now() };
-        }
-        anyhow::ensure!(
-            held >= published || self.since.elapsed() < APPLY_TIMEOUT,
-            "this peer's replica is at {held} and did not apply {published}; restarting the leader session from there"
-        );
-        Ok(())
-    }
 }
 
 /// How long a new leader waits for its own replica to have what others announce.
@@ -180,6 +159,7 @@ struct LeaderSession<'a> {
     term: &'a Term,
     store: &'a StatusStore,
     publisher: Publisher<'a>,
+    pace: CommitPace,
     compiler: Compiler,
     private_keys: PrivateKeys,
     node_sets: NodeSets<'a>,
@@ -212,17 +192,22 @@ impl LeaderSession<'_> {
     ) -> anyhow::Result<()> {
         let mut pacer = QueryPacer::default();
         let mut read_last = Instant::now();
-        let mut replica = ReplicaProgress { head: self.publisher.head(), since: Instant::now() };
+        let mut replica = ReplicaProgress::new(self.publisher.head(), Instant::now());
         // After a CA rotation the term continues in a new session, whose first head is signed under the new CA.
         while self.term.holds() && drain.phase() < Phase::Draining && !self.publisher.outdated() {
             let reason_not_served = |object: &ObjectRef| self.reading(Some(object)).not_served;
             pacer.run_next(queries, &QueryView { compiler: &self.compiler, reason_not_served: &reason_not_served });
+            let pause = self.pace.pause(Instant::now());
+            if !pause.is_zero() {
+                std::thread::sleep(pause.min(POLL_INTERVAL));
+                continue;
+            }
             let changed = source.wait(if self.inbox.has_waiting() { Duration::ZERO } else { POLL_INTERVAL })?;
             let waiting = self.inbox.take_waiting();
             // A wait that was interrupted has not looked for changes.
             let changed = changed || waiting.is_some() && source.wait(Duration::ZERO)?;
             let read_at = Instant::now();
-            replica.check(&self.publisher, self.config)?;
+            replica.check(self.publisher.head(), self.config.replica.as_ref(), read_at)?;
             let mut asked = Vec::new();
             while let Ok(request) = requests.try_recv() {
                 asked.push(request);
@@ -441,6 +426,7 @@ impl LeaderSession<'_> {
 
     /// Commits the pending resources. Returns the keys that changed.
     fn publish(&mut self) -> anyhow::Result<Vec<Key>> {
+        let before = self.publisher.snapshot().clone();
         let commit = self.publisher.commit(&mut self.pending, self.first).map_err(|error| anyhow!(error))?;
         let first = std::mem::take(&mut self.first);
         let Some(commit) = commit else {
@@ -454,6 +440,12 @@ impl LeaderSession<'_> {
         if !self.term.holds() {
             return Err(anyhow!("the term of epoch {} ended before head {head} was sent", self.term.epoch));
         }
+        match self.claims {
+            Some(_) if first => self.inbox.published.begin(head, self.publisher.snapshot()),
+            Some(_) => self.inbox.published.record(head, &changed, &before, self.publisher.snapshot()),
+            None => {}
+        }
+        self.pace.record(self.config.replica.followers(), Instant::now());
         self.store.record_publication(head, &changed);
         self.node_sets.record_commit(self.store, head, &changed);
         self.config.commits.blocking_send(commit).map_err(|_| anyhow!("this peer's replica is gone"))?;

@@ -54,7 +54,7 @@ impl EditLog {
         loop {
             // The leader acknowledges its own revisions too, so each one ends this wait.
             tokio::select! {
-                () = service.followers.changed() => {}
+                () = service.followers.changed_in_background() => {}
                 Ok(()) = service.members.changed(), if pending => {}
                 () = tokio::time::sleep(CHECK_INTERVAL), if pending => {}
                 () = drain.reached(Phase::Cut) => return,

@@ -205,7 +205,8 @@ impl LeaderService {
     /// The peers on which a change must be live, with their acknowledgements.
     pub(super) fn required_acks(&self, settled: bool) -> RequiredAcks {
         let nodes = self.leader.nodes().borrow().clone();
-        RequiredAcks::new(&self.followers.snapshot(), &self.members.borrow(), nodes.as_deref(), settled)
+        let members = self.members.borrow().clone();
+        self.followers.read(|followers| RequiredAcks::new(followers, &members, nodes.as_deref(), settled))
     }
 
     /// Reads the source and returns the target to wait for, or the final response if there is nothing to wait for. For

@@ -21,7 +21,8 @@ use meshgate_identity::{KeyStore, MeshTls, NodeName};
 use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{
-    Applied, BoxedIo, Dialer, Follower, Followers, KeyEnsurer, KeyLookup, MeshRpcClient, RequiredAcks,
+    Applied, BoxedIo, Dialer, Follower, Followers, Handles, KeyEnsurer, KeyLookup, MeshRpcClient, RefusedCommit,
+    RequiredAcks,
 };
 use meshgate_runtime::handover::Handover;
 use meshgate_tunnel::{Transport, Tunnel};
@@ -58,7 +59,8 @@ pub(super) struct StatusPeers {
 impl Peers for StatusPeers {
     fn now(&self) -> PeerAcks {
         let nodes = self.nodes.borrow().clone();
-        let expected = RequiredAcks::new(&self.followers.snapshot(), &self.members.borrow(), nodes.as_deref(), false);
+        let members = self.members.borrow().clone();
+        let expected = self.followers.read(|followers| RequiredAcks::new(followers, &members, nodes.as_deref(), false));
         let answer = |follower: Follower| PeerAck {
             applied: follower.ack.applied,
             live: follower.ack.live,
@@ -79,7 +81,7 @@ impl Peers for StatusPeers {
     fn changed(&mut self) -> BoxFuture<'_, ()> {
         Box::pin(async {
             tokio::select! {
-                () = self.followers.changed() => {}
+                () = self.followers.changed_in_background() => {}
                 Ok(()) = self.members.changed() => {}
                 Ok(()) = self.nodes.changed() => {}
             }
@@ -191,7 +193,16 @@ impl KeyFetcher {
 /// The reconciler's view of the local replica.
 pub(super) struct LocalReplicaView {
     pub applied: watch::Receiver<Option<Arc<Applied>>>,
+    pub refused: watch::Receiver<Option<RefusedCommit>>,
+    pub followers: Followers,
     pub members: watch::Receiver<Arc<Members>>,
+}
+
+impl LocalReplicaView {
+    pub(super) fn new(replica: &Handles, members: watch::Receiver<Arc<Members>>) -> Self {
+        let Handles { applied, refused, followers, .. } = replica;
+        LocalReplicaView { applied: applied.clone(), refused: refused.clone(), followers: followers.clone(), members }
+    }
 }
 
 impl ReplicaView for LocalReplicaView {
@@ -206,6 +217,15 @@ impl ReplicaView for LocalReplicaView {
 
     fn newest(&self) -> SnapshotId {
         views::newest(&self.members.borrow()).max(self.head())
+    }
+
+    fn followers(&self) -> usize {
+        self.followers.connected()
+    }
+
+    fn accepts_commits(&self) -> bool {
+        let head = self.head();
+        self.refused.borrow().as_ref().is_none_or(|refused| refused.head < head)
     }
 
     fn has_older_peers(&self) -> bool {

@@ -373,9 +373,12 @@ impl<'a> Base<'a> {
         stored_keys.follow(&replica.table);
         let incoming = TcpListener::from_std(wiring::listen(&self.handover, address, "replication")?)?;
         tasks.spawn_ok("replica", parts.replica.run(self.drain.clone()));
-        tasks.spawn_ok("sync client", parts.client.run(self.drain.clone()));
+        // A standby must be as current as can be, and has work of its own when it takes over.
+        let client = if self.config.has(Role::Gateway) { parts.client } else { parts.client.without_relays() };
+        tasks.spawn_ok("sync client", client.run(self.drain.clone()));
         let incoming = wiring::accept(tasks, incoming, tls, self.handover.clone());
         let server = parts.server.with_traffic(Arc::new(self.traffic.clone()));
+        let server = server.with_relays(self.options.relays.unwrap_or(meshgate_core::replica::DEFAULT_RELAYS));
         tasks.spawn_ok("sync server", server.run(incoming, self.drain.clone()));
         if self.config.has(Role::Gateway) {
             self.certify_pods(&replica, &caller, members.clone(), tasks);
@@ -457,7 +460,7 @@ impl<'a> Base<'a> {
             mesh_id: self.member.mesh_id().to_owned(),
             settings,
             source: source.clone(),
-            replica: Arc::new(adapters::LocalReplicaView { applied: replica.applied.clone(), members }),
+            replica: Arc::new(adapters::LocalReplicaView::new(replica, members)),
             signer: Arc::new(move |epoch| {
                 let key = LeaderKey::issue(&ca, &node, epoch)?;
                 Ok(Box::new(EpochSigner(key, ca.trust().clone())) as Box<_>)

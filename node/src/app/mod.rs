@@ -67,6 +67,8 @@ pub struct RunOptions {
     pub exclude_outbound: Vec<OutboundExclusion>,
     /// How long a relayed TCP connection waits for its tunnel to come back. `None` is the default of two minutes.
     pub resume_timeout: Option<Duration>,
+    /// How many gateways follow this peer directly while it leads, and relay to the others. `None` is the default of 128.
+    pub relays: Option<usize>,
     /// Let a crash reset the connections of enrolled pods, instead of giving the helper a copy of them.
     pub no_crash_protection: bool,
     /// The policies of the pod network that the ambient mesh may bypass.

@@ -44,9 +44,9 @@ pub(super) fn follow(
                 (now.head, now.gateways) = (table.head(), gateways(&table, &now.gateways, http3));
                 listening = Arc::clone(table.listening());
             }
-            members.mark_unchanged();
-            now.peers = peers(&followers.snapshot(), &members.borrow(), &now);
-            let closing = closing_nodes(&members.borrow());
+            let all = members.borrow_and_update().clone();
+            now.peers = followers.read(|followers| peers(followers, &all, &now));
+            let closing = closing_nodes(&all);
             if *closing_sender.borrow() != closing {
                 closing_sender.send_replace(closing);
             }
@@ -59,7 +59,7 @@ pub(super) fn follow(
             });
             tokio::select! {
                 changed = applied.changed() => if changed.is_err() { return },
-                () = followers.changed() => {}
+                () = followers.changed_in_background() => {}
                 changed = members.changed() => if changed.is_err() { return },
             }
         }

@@ -8,8 +8,12 @@ use meshgate_core::snapshot::{Sandbox, SnapshotId};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::published::PublishedAddresses;
+
 /// The claims of a node that has not reported for this long end.
 const REPORT_LIFE: Duration = Duration::from_secs(600);
+/// The least time between two searches for reports that are older than [`REPORT_LIFE`].
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A report can be overtaken for this long. After that, an earlier time means that the node's clock was set back.
 const REORDERING: Duration = Duration::from_secs(10);
 
@@ -38,26 +42,33 @@ struct Report {
 struct State {
     reports: HashMap<String, Report>,
     changes: BTreeMap<String, Arc<[Sandbox]>>,
+    next_expiry: Option<Instant>,
     /// Shared by all callers since the session last looked.
     waiting: Option<watch::Sender<Option<Progress>>>,
 }
 
 #[derive(Default)]
-pub(crate) struct Inbox(Mutex<State>);
+pub(crate) struct Inbox {
+    state: Mutex<State>,
+    pub(crate) published: PublishedAddresses,
+}
 
 impl Inbox {
     /// Starts a session. One that continues a term gets that term's reports again.
     pub(crate) fn begin(&self, epoch: u64) {
-        let State { reports, changes, .. } = &mut *self.0.lock();
+        let State { reports, changes, .. } = &mut *self.state.lock();
         reports.retain(|_, report| report.epoch == epoch);
         *changes = reports.iter().filter_map(|(node, it)| Some((node.clone(), it.sandboxes.clone()?))).collect();
     }
 
     pub(crate) fn put(&self, epoch: u64, node: &str, sent: u64, sandboxes: Option<Vec<Sandbox>>) {
-        let State { reports, changes, .. } = &mut *self.0.lock();
+        let State { reports, changes, next_expiry, .. } = &mut *self.state.lock();
         let received = Instant::now();
-        let expired = reports.extract_if(|_, report| received - report.received > REPORT_LIFE);
-        changes.extend(expired.map(|(node, _)| (node, Arc::default())));
+        if next_expiry.is_none_or(|at| at <= received) {
+            let expired = reports.extract_if(|_, report| received - report.received > REPORT_LIFE);
+            changes.extend(expired.map(|(node, _)| (node, Arc::default())));
+            *next_expiry = Some(received + EXPIRY_INTERVAL);
+        }
         let last = reports.get(node).filter(|last| last.epoch == epoch);
         if last.is_some_and(|last| sent < last.sent && received - last.received < REORDERING) {
             return;
@@ -72,23 +83,23 @@ impl Inbox {
     }
 
     pub(crate) fn take_changes(&self) -> BTreeMap<String, Arc<[Sandbox]>> {
-        std::mem::take(&mut self.0.lock().changes)
+        std::mem::take(&mut self.state.lock().changes)
     }
 
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Progress>> {
-        self.0.lock().waiting.get_or_insert_default().subscribe()
+        self.state.lock().waiting.get_or_insert_default().subscribe()
     }
 
     pub(crate) fn has_waiting(&self) -> bool {
-        self.0.lock().waiting.is_some()
+        self.state.lock().waiting.is_some()
     }
 
     pub(crate) fn take_waiting(&self) -> Option<watch::Sender<Option<Progress>>> {
-        self.0.lock().waiting.take()
+        self.state.lock().waiting.take()
     }
 
     pub(crate) fn progress(&self, head: SnapshotId, starting_on: BTreeSet<String>) -> Progress {
-        let state = self.0.lock();
+        let state = self.state.lock();
         let are_reporting = starting_on.iter().all(|node| state.reports.get(node).is_some_and(|it| it.is_complete));
         Progress { head, starting_on, are_reporting }
     }

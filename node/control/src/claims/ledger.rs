@@ -1,5 +1,6 @@
 //! Decides the nodes' claims, and writes the accepted addresses into the pods on their way to the compiler.
 
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -148,7 +149,7 @@ impl Ledger {
     /// See [`Progress::starting_on`](super::Progress::starting_on).
     pub(crate) fn starting_on(&self, enrolled: &Enrolled, now: Instant) -> BTreeSet<String> {
         let ranges = self.owners.ranges().pods.unwrap_or_default();
-        let with_helper: HashSet<&String> = self.helpers.values().collect();
+        let with_helper = LazyCell::new(|| self.helpers.values().collect::<HashSet<_>>());
         // Kubernetes deletes the pods of a node that is lost, which ends the wait.
         let is_due_to_be_reported = |pod: &ObjectRef| {
             let node = self.owners.get(pod).filter(|owner| !owner.is_terminating).and_then(|owner| owner.node.as_ref());

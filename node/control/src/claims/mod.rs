@@ -6,6 +6,7 @@ mod inbox;
 mod ledger;
 mod owners;
 mod plan;
+mod published;
 #[cfg(test)]
 mod tests;
 

@@ -16,10 +16,12 @@ use tokio::sync::watch;
 use tracing::debug;
 
 use super::client::{CALL_TIMEOUT, Client};
-use super::reporter::{Outcome, Unconfirmed};
+use super::reporter::{Lag, Outcome, Unconfirmed};
 
 /// The most gateways that are called at once.
 const MAX_CALLS: usize = 64;
+/// The timeout of a call to a gateway whose lag is [harmless](Lag::Harmless).
+const HARMLESS_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time between attempts to reach a gateway.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
 /// How long a new process may need to learn from gossip which gateways run.
@@ -71,7 +73,7 @@ pub(super) async fn run(
 }
 
 /// Sends the new pods to each gateway that may lack them or has another list. An empty list withdraws.
-/// Returns whether every running gateway knows of them.
+/// Returns whether every running gateway knows of them, or is harmless.
 async fn announce(client: &Client, pods: Option<&Unconfirmed>, told: &mut Told, started: Instant) -> bool {
     let unpublished = pods.map(|pods| Arc::clone(&pods.new)).unwrap_or_default();
     let lagging = pods.and_then(|pods| pods.lagging.as_ref());
@@ -89,13 +91,15 @@ async fn announce(client: &Client, pods: Option<&Unconfirmed>, told: &mut Told, 
     let can_be_told = |member: &Member| {
         member.alive && client.is_other_gateway(member) && members.supports(member, feature::SANDBOXES)
     };
-    let may_lack = |member: &Member| lagging.is_none_or(|nodes| nodes.contains(&member.facts.node));
+    let may_lack = |member: &Member| lagging.is_none_or(|nodes| nodes.contains_key(&member.facts.node));
+    let is_harmless = |node: &NodeName| lagging.and_then(|nodes| nodes.get(node)) == Some(&Lag::Harmless);
     let due = Vec::from_iter(members.nodes().filter(|it| may_lack(it) && can_be_told(it) && is_outdated(it)));
     told.extend(due.iter().map(|member| (member.facts.node.clone(), None)));
     let body = encode_sandboxes(Some(&unpublished));
     let calls = Vec::from_iter(due.into_iter().map(|member| {
         let peer = &member.facts;
-        let call = client.caller.forward(&peer.node, peer.sync, ANNOUNCE_SANDBOXES, body.clone(), CALL_TIMEOUT);
+        let timeout = if is_harmless(&peer.node) { HARMLESS_TIMEOUT } else { CALL_TIMEOUT };
+        let call = client.caller.forward(&peer.node, peer.sync, ANNOUNCE_SANDBOXES, body.clone(), timeout);
         async move { (member, call.await) }
     }));
     let mut responses = stream::iter(calls).buffer_unordered(MAX_CALLS);
@@ -103,7 +107,7 @@ async fn announce(client: &Client, pods: Option<&Unconfirmed>, told: &mut Told, 
     while let Some((Member { facts, generation, .. }, response)) = responses.next().await {
         if let Err(error) = response {
             debug!(node = %facts.node, "cannot announce this node's new pods: {error}");
-            has_reached_all = false;
+            has_reached_all &= is_harmless(&facts.node);
             continue;
         }
         let sandboxes = Arc::clone(&unpublished);
@@ -117,9 +121,9 @@ async fn announce(client: &Client, pods: Option<&Unconfirmed>, told: &mut Told, 
         told.clear();
         return true;
     }
-    let is_alive = |node: &NodeName| members.node(node).is_some_and(|member| member.alive);
+    let is_covered = |node: &NodeName| is_harmless(node) || members.node(node).is_some_and(|member| member.alive);
     has_reached_all
-        && lagging.map_or_else(|| sees_the_mesh(client, &members, started), |nodes| nodes.iter().all(is_alive))
+        && lagging.map_or_else(|| sees_the_mesh(client, &members, started), |nodes| nodes.keys().all(is_covered))
 }
 
 /// Whether the gateways that seem dead probably are. It does not hold on a node that has just started, or is cut off.

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use meshgate_core::replica::commit_interval;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::proxy::ProxyContext;
 use meshgate_replica::gossip::{Member, Members};
 use meshgate_replica::replicate::{Applied, ForwardError, MeshRpcClient};
 use tokio::sync::watch;
 
-/// Timeout of one call.
+/// Timeout of one call, besides the time that the leader's pace of commits adds.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(in crate::app) struct Client {
@@ -25,7 +26,13 @@ impl Client {
         let members = self.members.borrow().clone();
         let leader = members.leader().and_then(|claim| members.node(&claim.node));
         let leader = leader.ok_or_else(|| ForwardError::Unavailable("no leader is known".to_owned()))?;
-        self.caller.forward(&leader.facts.node, leader.facts.sync, method, body, CALL_TIMEOUT).await
+        self.caller.forward(&leader.facts.node, leader.facts.sync, method, body, CALL_TIMEOUT + self.pace_delay()).await
+    }
+
+    /// The most that the size of the mesh adds to a call to the leader, which waits for its next commit and then for
+    /// the acknowledgements.
+    pub(super) fn pace_delay(&self) -> Duration {
+        3 * commit_interval(self.members.borrow().all().len())
     }
 
     pub(super) fn is_other_gateway(&self, member: &Member) -> bool {

@@ -6,24 +6,29 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use meshgate_control::{LeaderHandle, Progress};
+use meshgate_core::replica::commit_interval;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::proxy::ProxyContext;
 use meshgate_identity::NodeName;
-use meshgate_replica::gossip::Members;
+use meshgate_replica::gossip::{Member, Members};
 use meshgate_replica::replicate::new_pods::{
     ANNOUNCE_SANDBOXES, CURRENT_HEAD, CurrentHead, LIST_SANDBOXES, LaggingNodes, REPORT_SANDBOXES, SandboxList, decode,
     encode_sandboxes,
 };
-use meshgate_replica::replicate::{Followers, ForwardError, ForwardHandler};
+use meshgate_replica::replicate::{FollowerMap, Followers, ForwardError, ForwardHandler};
+use prost::Message as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use super::client::CALL_TIMEOUT;
 
-/// How long a report waits for the slowest peer. The caller then tells the slower ones itself.
+/// How long a report waits for the slowest peer, besides one interval between commits. The caller then tells the slower
+/// ones itself.
 const SPREAD_WAIT: Duration = Duration::from_millis(250);
-/// The most reports that wait for that, so that a stalled peer does not use up the leader's forwarded calls.
-const MAX_SPREADING: usize = 32;
+/// The most reports that wait for the slowest peer, so that a stalled peer does not use up the leader's forwarded calls.
+const MAX_SPREADING: usize = 128;
+/// The most harmless gateways that a node is asked to tell. If more lag, the leader is probably the slow one.
+const MAX_HARMLESS: usize = 64;
 
 /// Passes all other calls on.
 #[derive(Clone)]
@@ -68,24 +73,52 @@ impl Handler {
     async fn take_report(mut self, node: NodeName, body: Bytes) -> Result<Bytes, ForwardError> {
         let list: SandboxList = decode(body)?;
         let leader = self.leader.as_ref().ok_or_else(not_leading)?;
-        if !leader.report_sandboxes(&node.0, list.sent, list.validate()?) {
+        let (sent, sandboxes) = (list.sent, list.validate()?);
+        if !leader.report_sandboxes(&node.0, sent, sandboxes.clone()) {
             return Err(not_leading());
         }
         let head = self.progress().await?.head;
+        let safe = sandboxes.and_then(|sandboxes| leader.oldest_safe_head(&node.0, &sandboxes));
         let Ok(_permit) = self.spreading.try_acquire() else { return Ok(LaggingNodes::to_bytes(Vec::new(), true)) };
-        let spread = self.followers.wait_for(|all| all.values().all(|it| !it.connected || it.ack.applied >= head));
-        let _ = timeout(SPREAD_WAIT, spread).await;
-        Ok(LaggingNodes::to_bytes(self.lagging(head), false))
+        let limit = SPREAD_WAIT + self.commit_interval();
+        let spread = async {
+            while !self.followers.read(|all| all.values().all(|it| !it.connected || it.ack.applied >= head)) {
+                self.followers.changed().await;
+            }
+        };
+        let _ = timeout(limit, spread).await;
+        Ok(self.lagging(head, safe.map_or(head, |safe| safe.min(head))).encode_to_vec().into())
     }
 
-    fn lagging(&self, head: SnapshotId) -> Vec<String> {
+    /// The live gateways that lack `head`. Those that have at least `safe` are harmless.
+    fn lagging(&self, head: SnapshotId, safe: SnapshotId) -> LaggingNodes {
         let members = self.members.borrow().clone();
-        let has_head = |node: &NodeName| match &self.proxy {
-            Some(proxy) if proxy.node == *node => proxy.table.load().head() >= head,
-            _ => self.followers.has_applied(node, head),
-        };
-        let gateways = members.nodes().filter(|it| it.alive && it.facts.roles.gateway).map(|it| &it.facts.node);
-        gateways.filter(|node| !has_head(node)).map(NodeName::to_string).collect()
+        let mut lagging = LaggingNodes::default();
+        self.followers.read(|followers| {
+            for member in members.nodes().filter(|it| it.alive && it.facts.roles.gateway) {
+                match self.held_by(member, followers) {
+                    (held, _) if held >= head => {}
+                    // Another process of the node may have loaded an older version from the disk.
+                    (held, true) if held >= safe => lagging.harmless.push(member.facts.node.to_string()),
+                    _ => lagging.nodes.push(member.facts.node.to_string()),
+                }
+            }
+        });
+        lagging.harmless.truncate(MAX_HARMLESS);
+        lagging
+    }
+
+    /// The version that a gateway's node has acknowledged, and whether that was this very process.
+    fn held_by(&self, member: &Member, followers: &FollowerMap) -> (SnapshotId, bool) {
+        match (&self.proxy, followers.get(&member.facts.node)) {
+            (Some(proxy), _) if proxy.node == member.facts.node => (proxy.table.load().head(), true),
+            (_, Some(follower)) => (follower.ack.applied, follower.instance == member.facts.instance),
+            (_, None) => (SnapshotId::default(), false),
+        }
+    }
+
+    fn commit_interval(&self) -> Duration {
+        commit_interval(self.followers.connected())
     }
 
     fn take_announcement(&self, node: &NodeName, body: Bytes) -> Result<Bytes, ForwardError> {
@@ -98,15 +131,16 @@ impl Handler {
 
     async fn current_head(self) -> Result<Bytes, ForwardError> {
         let Progress { head, starting_on, are_reporting, .. } = self.progress().await?;
-        let followers = if starting_on.is_empty() { Default::default() } else { self.followers.snapshot() };
-        let is_connected = |node: &String| followers.get(&NodeName::from(node.as_str())).is_some_and(|it| it.connected);
+        let is_connected =
+            |node: &String| self.followers.read(|all| all.get(node.as_str()).is_some_and(|it| it.connected));
         let is_complete = are_reporting && starting_on.iter().all(is_connected);
         Ok(CurrentHead::to_bytes(head, is_complete))
     }
 
     async fn progress(&self) -> Result<Progress, ForwardError> {
         let leader = self.leader.as_ref().ok_or_else(not_leading)?;
-        timeout(CALL_TIMEOUT, leader.catch_up()).await.map_err(|_| ForwardError::Timeout)?.ok_or_else(not_leading)
+        let progress = timeout(CALL_TIMEOUT + self.commit_interval(), leader.catch_up()).await;
+        progress.map_err(|_| ForwardError::Timeout)?.ok_or_else(not_leading)
     }
 }
 

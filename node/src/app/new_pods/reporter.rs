@@ -1,9 +1,9 @@
 //! Reports this node's sandboxes to the leader, and lets each pod start once it is served.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap};
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use meshgate_core::snapshot::{Sandbox, SnapshotId};
 use meshgate_identity::{Account, NodeName, Workloads};
@@ -19,6 +19,10 @@ use super::client::Client;
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// After this long without the leader's response, the other gateways are told. The pod's start waits twice as long.
 const LEADER_WAIT: Duration = Duration::from_millis(500);
+/// In a mesh of more than [`SMALL_MESH`] members, a failing leader gets this much more time for each further member.
+/// Telling all gateways takes a handshake with each, and every node with a new pod would do it at once.
+const LEADER_WAIT_EACH: Duration = Duration::from_millis(2);
+const SMALL_MESH: usize = 32;
 const FIRST_RETRY: Duration = Duration::from_millis(50);
 const MAX_RETRY: Duration = Duration::from_secs(2);
 
@@ -36,7 +40,27 @@ pub(super) struct Unconfirmed {
     pub new: Arc<[Sandbox]>,
     pub all: Vec<Sandbox>,
     /// The nodes that lack them according to the leader. `None` if that has not responded.
-    pub lagging: Option<HashSet<NodeName>>,
+    pub lagging: Option<HashMap<NodeName, Lag>>,
+}
+
+/// What it means that a gateway lacks a new pod.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Lag {
+    /// Its strict pods may send plain text to the pod's address, so the pod cannot start before the gateway knows.
+    Blocking,
+    /// Only its permissive pods may, so the pod starts after one attempt to tell the gateway.
+    Harmless,
+}
+
+fn lags(response: &LaggingNodes) -> HashMap<NodeName, Lag> {
+    let blocking = response.nodes.iter().map(|node| (node.as_str().into(), Lag::Blocking));
+    response.harmless.iter().map(|node| (node.as_str().into(), Lag::Harmless)).chain(blocking).collect()
+}
+
+/// How much longer than in a small mesh the leader may fail before all gateways are told.
+fn grace(client: &Client) -> Duration {
+    let further = client.members.borrow().all().len().saturating_sub(SMALL_MESH);
+    LEADER_WAIT_EACH.saturating_mul(u32::try_from(further).unwrap_or(u32::MAX))
 }
 
 /// Reports after each change and to each new leader, while this is the node's active process. If that fails or is
@@ -53,6 +77,7 @@ pub(super) async fn report(
     let mut current = client.proxy.pods.sandboxes();
     let mut new: Arc<[Sandbox]> = Arc::default();
     let mut retry = FIRST_RETRY;
+    let mut unanswered_since = None;
     loop {
         handover.active().await;
         let next_term = SnapshotId { epoch: client.proxy.table.load().head().epoch.saturating_add(1), rev: 0 };
@@ -67,17 +92,20 @@ pub(super) async fn report(
             }
         };
         let mut call = pin!(client.call_leader(REPORT_SANDBOXES, encode_sandboxes(sandboxes.as_deref())));
-        let result = match tokio::time::timeout(LEADER_WAIT, &mut call).await {
+        let grace_ends = *unanswered_since.get_or_insert_with(Instant::now) + grace(client);
+        let wait = LEADER_WAIT + grace_ends.saturating_duration_since(Instant::now());
+        let result = match tokio::time::timeout(wait, &mut call).await {
             Ok(result) => result,
             Err(_) => {
                 announce(None);
                 call.await
             }
         };
+        unanswered_since.take_if(|_| matches!(result, Ok(_) | Err(ForwardError::UnknownMethod(_))));
         let pause = match result.and_then(decode) {
             Ok(LaggingNodes { is_busy: true, .. }) if !new.is_empty() => retry,
-            Ok(LaggingNodes { nodes, .. }) if !nodes.is_empty() && !new.is_empty() => {
-                announce(Some(nodes.iter().map(|node| NodeName::from(node.as_str())).collect()));
+            Ok(lagging) if !(lagging.nodes.is_empty() && lagging.harmless.is_empty() || new.is_empty()) => {
+                announce(Some(lags(&lagging)));
                 // A gateway that cannot be told may catch up by itself.
                 if Some(&outcome.borrow().sandboxes) == sandboxes.as_ref() { REPORT_INTERVAL } else { retry }
             }
@@ -91,7 +119,9 @@ pub(super) async fn report(
             }
             Err(error) => {
                 debug!("cannot report this node's sandboxes: {error}");
-                announce(None);
+                if Instant::now() >= grace_ends {
+                    announce(None);
+                }
                 retry
             }
         };
