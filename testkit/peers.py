@@ -11,6 +11,7 @@ from testkit.process import Process
 ADMIN_PORT = 15000
 METRICS_PORT = 15020
 TUNNEL_PORT = 15443
+SYNC_PORT = 15444
 
 
 def node_name(number: int) -> str:

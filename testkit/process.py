@@ -7,6 +7,7 @@ import os
 import resource
 import signal
 import subprocess
+import time
 from collections import Counter
 from collections.abc import Sequence
 from pathlib import Path
@@ -145,6 +146,12 @@ class Process:
             with contextlib.suppress(FileNotFoundError, ProcessLookupError):
                 times[(task / "comm").read_text().strip()] += int((task / "schedstat").read_text().split()[0])
         return times
+
+    def cpu_seconds(self) -> float:
+        """CPU time so far. Unlike `cpu_by_thread`, it includes the threads that have ended."""
+        self.check_running()
+        # The ID that clock_getcpuclockid(3) returns.
+        return time.clock_gettime(~self.pid << 3 | 2)
 
     def memory(self, field: str = "VmRSS") -> int:
         """A field of /proc/PID/status, in bytes."""

@@ -7,7 +7,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from large_cluster import shapes
-from large_cluster.peers import SYNC_PORT
+from large_cluster.peers import RECONCILER_ADDRESSES
+from testkit.peers import SYNC_PORT
 from testkit.process import output
 
 CORES = sorted(os.sched_getaffinity(0))
@@ -20,7 +21,7 @@ table ip bench {{
     type filter hook input priority 0
     ip saddr @vanished drop
     ip daddr @vanished drop
-    tcp sport {SYNC_PORT} counter name replication
+    ip saddr {{ {", ".join(RECONCILER_ADDRESSES)} }} tcp sport {SYNC_PORT} counter name replication
   }}
 }}
 """
@@ -38,7 +39,7 @@ def cut_off(nodes: Iterable[int]) -> None:
 
 
 def replication_bytes() -> int:
-    """The bytes that all replication servers have sent, with their headers."""
+    """The bytes that the reconcilers have sent to followers, with their headers."""
     return json.loads(output(["nft", "--json", "list", "counter", "ip", "bench", "replication"]))["nftables"][1]["counter"]["bytes"]
 
 

@@ -10,6 +10,7 @@ Exit status: 0 if every edit went live and the mesh converged after every scenar
 
 import argparse
 import functools
+import math
 import os
 import shutil
 import sys
@@ -27,6 +28,8 @@ from testkit.process import raise_open_files
 # A rollout and a loss each take a tenth of the nodes.
 MIN_NODES = 10
 SPARE_DESCRIPTORS = 1000
+# A relay takes at most 1,024 followers.
+NODES_PER_GATEWAY = 1000
 
 
 def parse_options() -> argparse.Namespace:
@@ -34,7 +37,7 @@ def parse_options() -> argparse.Namespace:
     add_options(parser)
     parser.add_argument("--followers", type=Path, metavar="FILE", help="the program of the light followers (default: DIR/followers)")
     parser.add_argument("--nodes", type=int, default=1000, help=f"each has {PODS_PER_NODE} pods and a light follower (default: %(default)s)")
-    parser.add_argument("--gateways", type=int, default=1, help="real gateways, on further nodes (default: %(default)s)")
+    parser.add_argument("--gateways", type=int, help=f"real gateways, on further nodes. They are the relays (default: one for {NODES_PER_GATEWAY} nodes)")
     parser.add_argument("--churn", type=float, metavar="PODS", help="pods replaced a second (default: as many as if each lived an hour)")
     parser.add_argument("--seconds", type=float, default=30, help="the least duration of a scenario (default: %(default)s)")
     parser.add_argument("--only", nargs="+", choices=SCENARIOS, default=SCENARIOS, metavar="SCENARIO", help=f"of {', '.join(SCENARIOS)}")
@@ -45,6 +48,8 @@ def parse_options() -> argparse.Namespace:
             parser.error(f"the program {program} is missing")
     if os.geteuid():
         parser.error("this benchmark needs root")
+    if options.gateways is None:
+        options.gateways = math.ceil(options.nodes / NODES_PER_GATEWAY)
     if options.churn is None:
         options.churn = options.nodes * PODS_PER_NODE / 3600
     if options.nodes < MIN_NODES or options.gateways < 1 or options.nodes + options.gateways > shapes.MAX_NODES:

@@ -32,8 +32,7 @@ class Totals:
 
 
 def read_totals(site: Site) -> Totals:
-    # What clock_getcpuclockid(3) returns. Unlike the files of the threads, it includes those that have ended.
-    cpu = {peer: time.clock_gettime(~peer.pid << 3 | 2) for peer in site.peers()}
+    cpu = {peer: peer.cpu_seconds() for peer in site.peers()}
     return Totals(time.monotonic(), cpu, machine.replication_bytes(), site.leader.head()[1], machine.idle_seconds(),
                   site.cluster.replaced, site.followers.call("report"))
 
@@ -78,7 +77,7 @@ def measure(site: Site, scenario: Callable[[], None], replacements_per_second: f
         "an edit is live everywhere, p99, ms": percentile(times, 0.99) * 1000,
         "the leader's CPU time, % of a core": (after.cpu[site.leader] - before.cpu[site.leader]) / seconds * 100,
         "the leader's peak memory, MiB": site.leader.memory("VmHWM") / 2**20,
-        "replication traffic, MB a second": (after.replication_bytes - before.replication_bytes) / seconds / 1e6,
+        "the leader's traffic, MB a second": (after.replication_bytes - before.replication_bytes) / seconds / 1e6,
         "deltas to light followers a second": followers["deltas"] / seconds,
         "snapshots to light followers": followers["snapshots"],
         "streams opened by light followers": followers["streams"],

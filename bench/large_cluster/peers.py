@@ -14,11 +14,11 @@ from large_cluster.cluster import GATEWAY_ACCOUNT
 from large_cluster.shapes import Pod
 from testkit import metrics
 from testkit.objects import Object
-from testkit.peers import ADMIN_PORT
+from testkit.peers import ADMIN_PORT, SYNC_PORT
 from testkit.process import Process
 
-SYNC_PORT = 15444
 JOIN_PORT = 15445
+RECONCILER_ADDRESSES = [str(shapes.NODE_RANGE[-3]), str(shapes.NODE_RANGE[-4])]
 RECONCILER_ACCOUNT = "meshgate-reconciler"
 EPOCH = "meshgate_config_applied_epoch"
 # An epoch and a revision.
@@ -29,7 +29,7 @@ class Peer(Process):
     """A real reconciler or gateway."""
 
     def __init__(self, server: ApiServer, name: str, address: str, settings: Object, *flags: str) -> None:
-        self.server, self.address = server, address
+        self.server, self.name, self.address = server, name, address
         folder = server.folder / name
         folder.mkdir(mode=0o700)
         config = folder / "config.json"
@@ -43,8 +43,8 @@ class Peer(Process):
             return metrics.scrape(self.address)
         return {}
 
-    def head(self) -> Head:
-        found = self.metrics()
+    def head(self, scraped: metrics.Metrics | None = None) -> Head:
+        found = scraped or self.metrics()
         if not found.get(EPOCH):
             raise self.failure("reports no configuration")
         return int(found[EPOCH]), int(found["meshgate_config_applied_rev"])
@@ -63,7 +63,7 @@ def reconciler(server: ApiServer, number: int) -> Peer:
     name = f"reconciler-{number}"
     kubeconfig = server.kubeconfig(name, server.kubectl("create", "token", RECONCILER_ACCOUNT, "--duration=24h").strip())
     settings = {"roles": ["reconciler"], "kubernetes": {"kubeconfig": kubeconfig}}
-    return Peer(server, name, str(shapes.NODE_RANGE[-3 - number]), settings, "--enrollment")
+    return Peer(server, name, RECONCILER_ADDRESSES[number], settings, "--enrollment")
 
 
 def gateway(server: ApiServer, pod: Pod, join_at: Peer) -> Peer:
@@ -104,8 +104,9 @@ class Followers(Process):
                 raise self.failure(f"refused the command {command}")
             return json.loads(line)
 
-    def follow(self, leader: Peer) -> None:
-        self.call({"follow": f"{leader.address}:{SYNC_PORT}"})
+    def follow(self, leader: Peer, gateways: list[Peer]) -> None:
+        relays = {gateway.name: f"{gateway.address}:{SYNC_PORT}" for gateway in gateways}
+        self.call({"follow": {"leader": f"{leader.address}:{SYNC_PORT}", "gateways": relays}})
 
     def start_nodes(self, nodes: Iterable[int]) -> None:
         self.call({"start": list(nodes)})

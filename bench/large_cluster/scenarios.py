@@ -51,7 +51,7 @@ def failover(site: Site, seconds: float) -> None:
     machine.isolate(site.leader.pid)
     wait_until("become the leader", site.leader.is_leader, [site.leader], EDIT_SECONDS, 0.2)
     site.epoch += 1
-    site.followers.follow(site.leader)
+    site.followers.follow(site.leader, site.gateways)
     time.sleep(seconds)
 
 

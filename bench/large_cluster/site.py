@@ -92,8 +92,9 @@ class Site:
         """Call it while the cluster does not change."""
         if differences := remaining(self.differences, EDIT_SECONDS, 1):
             raise Failure("the mesh did not converge:\n  " + "\n  ".join(differences))
-        head = self.leader.head()
-        if not self.leader.is_leader() or head[0] != self.epoch:
+        scraped = self.leader.metrics()
+        head = self.leader.head(scraped)
+        if scraped.get("meshgate_leader") != 1 or head[0] != self.epoch:
             raise self.leader.failure("has lost its Lease, so the figures are not those of one leader")
         self.wait_for_followers(head)
 
@@ -125,7 +126,7 @@ def start(server: ApiServer, followers_program: Path, nodes: int, gateways: int)
         site = Site(server, cluster, leader, standby, real, followers, port)
         site.converge()
         followers.call({"hold": leader.head()})
-        followers.follow(leader)
+        followers.follow(leader, real)
         followers.start_nodes(range(nodes))
         site.edit()
         machine.isolate(leader.pid)

@@ -3,16 +3,15 @@
 import argparse
 import contextlib
 import functools
-import http.client
 import json
 import os
-import select
 import ssl
 import subprocess
 import sys
 from collections.abc import Iterator
 from pathlib import Path
 
+from mesh import Client
 from testkit import Failure, namespaces
 from testkit.objects import Object, make
 from testkit.polling import wait_until
@@ -54,20 +53,15 @@ class ApiServer:
         self.job_logs: dict[str, str] = {}
 
     @functools.cached_property
-    def connection(self) -> http.client.HTTPSConnection:
-        return http.client.HTTPSConnection(ADDRESS, PORT, timeout=120, context=ssl.create_default_context(cafile=self.certificate))
+    def client(self) -> Client:
+        return Client(ADDRESS, PORT, timeout=120, tls=ssl.create_default_context(cafile=self.certificate))
 
     def request(self, method: str, path: str, body: Object) -> None:
         """Writes without the cost of starting kubectl. A PATCH is a merge patch. Only one thread at a time may call it."""
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
-        if self.connection.sock and select.select([self.connection.sock], [], [], 0)[0]:
-            # The server has closed the idle connection.
-            self.connection.close()
-        self.connection.request(method, path, json.dumps(body).encode(), {"Authorization": "Bearer admin", "Content-Type": kind})
-        response = self.connection.getresponse()
-        text = response.read()
-        if response.status >= 300:
-            raise Failure(f"{method} {path} got status {response.status}: {text[:300]!r}")
+        status, _, text = self.client.send(method, path, json.dumps(body).encode(), {"Authorization": "Bearer admin", "Content-Type": kind})
+        if status >= 300:
+            raise Failure(f"{method} {path} got status {status}: {text[:300]!r}")
 
     def kubeconfig(self, name: str, token: str) -> Path:
         file = self.folder / f"{name}.kubeconfig"

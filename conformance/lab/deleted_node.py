@@ -10,12 +10,12 @@ import tempfile
 import time
 
 from mesh import MERGE, SYSTEM, Lab, Report, Site, until
+from testkit.peers import SYNC_PORT
 
 NODE = "node2"
 NODE_PATH = f"/api/v1/nodes/{NODE}"
 IDENTITY = "/run/meshgate/identity.json"
 RECONCILERS = "app.kubernetes.io/name=meshgate-reconciler"
-SYNC_PORT = 15444
 
 
 class Credentials:

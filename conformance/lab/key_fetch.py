@@ -8,9 +8,9 @@ import struct
 import tempfile
 
 from mesh import Lab
+from testkit.peers import SYNC_PORT
 
 RUN = "/run/meshgate"
-SYNC_PORT = 15444
 DATA, HEADERS, SETTINGS = 0, 1, 4
 END_STREAM, END_HEADERS = 1, 4
 
