@@ -118,6 +118,7 @@ BENCHMARKS = [
     Suite("bench-ambient", "Throughput, new connections and pauses in the ambient mesh", 20,
           [f"bench/{script} --bin {{bin}}/meshgate" for script in ("ambient", "ambient-connect", "ambient-pause")],
           (*NAMESPACES, "nginx", "haproxy", "wrk", "openssl")),
+    Suite("bench-far-pod", "A far pod's change on a gateway, with 1,000 and 30,000 pods", 2, ["bench/far-pod --bin {bin}/meshgate"], NAMESPACES),
     Suite("bench-edits", "The CPU time of each kind of edit", 24, ["bench/edits"], ("cargo",)),
     Suite("bench-propagation", "The time until three peers serve an edit", 3,
           ["cargo build --profile dist --locked -p meshgate-bench -p meshgate-node", "{target}/dist/propagation --routes 10,5000 --edits 200"], ("cargo",)),
