@@ -22,7 +22,7 @@ struct WaitLeft(Duration);
 
 pub(super) async fn charge(limit: &RateLimit, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
     let Routed { local, connection, view, .. } = request.routed;
-    let nodes = view.table.node_set(&connection.gateway).map(|set| &**set);
+    let nodes = view.table.node_set(&connection.gateway);
     let key = key_of(limit, request);
     // Each node set has its own budget, even where two have the same owner.
     let key = nodes.map_or(key, |set| stable_hash(&[&key.to_be_bytes(), set.selector.id().as_bytes()]));

@@ -3,8 +3,10 @@
 //! Owners are chosen by rendezvous hashing, so peers with the same member list agree without talking, and a peer that
 //! joins or leaves moves only its own keys.
 
+mod rankings;
+
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
@@ -17,6 +19,10 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 
 use crate::proxy::transport::tunnel::Remote;
+use rankings::{Ranking, Rankings};
+
+/// With at most this many peers, ranking them costs about as much as looking a ranking up.
+const FEW_PEERS: usize = 32;
 
 /// The subject of a call. Its number is part of the tunnel's protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,6 +76,10 @@ pub struct Owners {
     lost: usize,
     /// The names of the lost ones, as far as they are known.
     lost_nodes: Vec<NodeName>,
+    /// A hash of `live`.
+    fingerprint: u64,
+    /// The owners in each node set that is in use. The weak pointer keeps a later set from getting the same address.
+    subsets: RwLock<Vec<(Weak<NodeSet>, Arc<Owners>)>>,
 }
 
 impl Owners {
@@ -82,7 +92,12 @@ impl Owners {
         };
         let mut live: Vec<_> = live.into_iter().map(with_hash).collect();
         live.sort_unstable();
-        Owners { live, lost, lost_nodes: Vec::new() }
+        Owners::of_sorted(live, lost)
+    }
+
+    fn of_sorted(live: Vec<(NodeName, u64)>, lost: usize) -> Owners {
+        let fingerprint = live.iter().fold(0, |all, (_, hash)| mix(all ^ hash));
+        Owners { live, lost, fingerprint, ..Owners::default() }
     }
 
     /// Like [`Self::new`], so that a lost peer counts only for the node sets that have it.
@@ -91,12 +106,30 @@ impl Owners {
         Owners { lost_nodes, ..owners }
     }
 
-    /// Those that are members of a set.
-    fn among(&self, set: &NodeSet) -> Owners {
+    /// The owners that are members of a set.
+    fn among(&self, set: &Arc<NodeSet>) -> Arc<Owners> {
+        let find = |subsets: &[(Weak<NodeSet>, Arc<Owners>)]| {
+            let found = subsets.iter().find(|(known, _)| std::ptr::eq(known.as_ptr(), Arc::as_ptr(set)));
+            found.map(|(_, owners)| Arc::clone(owners))
+        };
+        let known = find(&self.subsets.read().unwrap_or_else(PoisonError::into_inner));
+        if let Some(owners) = known {
+            return owners;
+        }
+        let mut subsets = self.subsets.write().unwrap_or_else(PoisonError::into_inner);
+        find(&subsets).unwrap_or_else(|| {
+            let owners = Arc::new(self.select(set));
+            subsets.retain(|(known, _)| known.strong_count() > 0);
+            subsets.push((Arc::downgrade(set), Arc::clone(&owners)));
+            owners
+        })
+    }
+
+    fn select(&self, set: &NodeSet) -> Owners {
         let find = |member: &String| self.live.binary_search_by(|(node, _)| (*node.0).cmp(member.as_str())).ok();
         let live = set.members.iter().filter_map(find).map(|at| self.live[at].clone()).collect();
         let lost = self.lost_nodes.iter().filter(|node| set.members.contains(&*node.0)).count();
-        Owners { live, lost, lost_nodes: Vec::new() }
+        Owners::of_sorted(live, lost)
     }
 
     /// The number of live peers, which is at least this one, and the number of lost ones.
@@ -104,18 +137,26 @@ impl Owners {
         (self.live.len().max(1), self.lost)
     }
 
-    /// The owner of a hashed key, and the peer that would own it next.
-    pub(super) fn ranked(&self, key: u64) -> [Option<&NodeName>; 2] {
+    /// The owner of a hashed key, and the peer that would own it next. It reads all peers.
+    fn ranked(&self, key: u64) -> [Option<&NodeName>; 2] {
+        self.names(self.rank(key))
+    }
+
+    fn rank(&self, key: u64) -> Ranking {
         let (mut first, mut second) = (None, None);
-        for (node, hash) in &self.live {
-            let candidate = Some((mix(key ^ hash), node));
+        for (position, (_, hash)) in (0..).zip(&self.live) {
+            let candidate = Some((mix(key ^ hash), position));
             if candidate > first {
                 second = std::mem::replace(&mut first, candidate);
             } else if candidate > second {
                 second = candidate;
             }
         }
-        [first, second].map(|ranked| ranked.map(|(_, node)| node))
+        [first, second].map(|ranked| ranked.map(|(_, position)| position))
+    }
+
+    fn names(&self, ranking: Ranking) -> [Option<&NodeName>; 2] {
+        ranking.map(|position| Some(&self.live.get(position? as usize)?.0))
     }
 }
 
@@ -123,13 +164,14 @@ impl Owners {
 #[derive(Debug, Default)]
 pub struct PeerCalls {
     owners: Arc<ArcSwap<Owners>>,
+    rankings: Rankings,
     calls: Family<[(&'static str, &'static str); 2], Counter>,
 }
 
 impl PeerCalls {
     /// Chooses owners from a list that the caller keeps up to date.
     pub fn new(owners: Arc<ArcSwap<Owners>>) -> PeerCalls {
-        PeerCalls { owners, calls: Family::default() }
+        PeerCalls { owners, rankings: Rankings::default(), calls: Family::default() }
     }
 
     /// Replaces the list of owners.
@@ -148,15 +190,23 @@ impl PeerCalls {
     }
 
     /// The owners in a node set, or all.
-    pub(super) fn owners(&self, nodes: Option<&NodeSet>) -> Guard<Arc<Owners>> {
+    pub(super) fn owners(&self, nodes: Option<&Arc<NodeSet>>) -> Guard<Arc<Owners>> {
         let all = self.owners.load();
         let Some(set) = nodes else { return all };
-        Guard::from_inner(Arc::new(all.among(set)))
+        Guard::from_inner(all.among(set))
+    }
+
+    /// The owner of a hashed key that is used again and again, and the peer that would own it next.
+    pub(super) fn ranked<'o>(&self, owners: &'o Owners, key: u64) -> [Option<&'o NodeName>; 2] {
+        if owners.live.len() <= FEW_PEERS {
+            return owners.ranked(key);
+        }
+        owners.names(self.rankings.get_or_insert(owners.fingerprint, key, || owners.rank(key)))
     }
 }
 
 /// The live peer that owns `key`, or `None` if that is this peer, `own`.
-pub(crate) fn owner(calls: &PeerCalls, nodes: Option<&NodeSet>, own: &NodeName, key: &[u8]) -> Option<NodeName> {
+pub(crate) fn owner(calls: &PeerCalls, nodes: Option<&Arc<NodeSet>>, own: &NodeName, key: &[u8]) -> Option<NodeName> {
     let owners = calls.owners(nodes);
     let [owner, _] = owners.ranked(stable_hash(&[key]));
     owner.filter(|owner| *owner != own).cloned()
@@ -221,6 +271,38 @@ mod tests {
         }
         assert!(owned.values().all(|keys| (850..1_150).contains(keys)), "{owned:?}");
         assert_eq!(Owners::default().ranked(1), [None, None]);
+    }
+
+    #[test]
+    fn a_key_is_ranked_once_among_5000_peers_until_they_change() {
+        let calls = PeerCalls::default();
+        let key = stable_hash(&[b"client"]);
+        let all = owners(0..5000);
+        let [owner, next] = calls.ranked(&all, key);
+        assert_eq!([owner, next], all.ranked(key));
+        // Gossip replaces the list for changes that leave the owners as they are.
+        let remembered = calls.rankings.get_or_insert(owners(0..5000).fingerprint, key, || panic!("ranked again"));
+        assert_eq!(all.names(remembered), [owner, next]);
+
+        let without_owner = owners((0..5000).filter(|number| *owner.unwrap().0 != format!("n{number}")));
+        assert_eq!(calls.ranked(&without_owner, key)[0], next);
+    }
+
+    #[test]
+    fn the_owners_in_a_node_set_are_selected_once_and_forgotten_with_it() {
+        let calls = PeerCalls::default();
+        calls.set_owners(owners(0..5000));
+        let set_of = |size: usize| {
+            let mut set = NodeSet::default();
+            set.members = (0..size).map(|number| format!("n{number}")).collect();
+            Arc::new(set)
+        };
+        let set = set_of(2000);
+        assert!(Arc::ptr_eq(&calls.owners(Some(&set)), &calls.owners(Some(&set))));
+        assert_eq!(calls.owners(Some(&set)).counts(), (2000, 0));
+        drop(set);
+        assert_eq!(calls.owners(Some(&set_of(7))).counts(), (7, 0));
+        assert_eq!(calls.owners(None).subsets.read().unwrap().len(), 1);
     }
 
     #[test]

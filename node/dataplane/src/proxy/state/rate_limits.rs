@@ -146,14 +146,15 @@ impl Limit {
     async fn charge_shared(
         &self,
         context: &ProxyContext,
-        nodes: Option<&NodeSet>,
+        nodes: Option<&Arc<NodeSet>>,
         key: u64,
         rate: Rate,
         wait: &mut Duration,
     ) -> Verdict {
         let (lenders, [whole, half, share]) = {
-            let owners = context.policies.peer_calls.owners(nodes);
-            let (ranked, (live, lost)) = (owners.ranked(key), owners.counts());
+            let calls = &context.policies.peer_calls;
+            let owners = calls.owners(nodes);
+            let (ranked, (live, lost)) = (calls.ranked(&owners, key), owners.counts());
             (ranked.map(|node| node.unwrap_or(&context.node).clone()), rate.budgets(live, lost))
         };
         for (rank, (lender, rate)) in lenders.iter().zip([whole, half]).enumerate() {
@@ -231,7 +232,7 @@ impl Limit {
 pub(crate) async fn charge(
     context: &ProxyContext,
     config: &RateLimit,
-    nodes: Option<&NodeSet>,
+    nodes: Option<&Arc<NodeSet>>,
     key: u64,
     wait: &mut Duration,
 ) -> Verdict {

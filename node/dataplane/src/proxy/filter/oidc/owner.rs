@@ -41,7 +41,7 @@ impl<'s> Owner<'s> {
     pub(super) fn of(site: &'s Site, id: RecordId) -> Self {
         let context = site.local.context();
         let view = site.local.view();
-        let nodes = view.table.node_set(&site.connection.gateway).map(|set| &**set);
+        let nodes = view.table.node_set(&site.connection.gateway);
         Owner { site, id, node: peer_calls::owner(&context.policies.peer_calls, nodes, &context.node, &id) }
     }
 
