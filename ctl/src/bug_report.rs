@@ -86,7 +86,7 @@ fn cannot_write(path: &Path, error: &io::Error) -> Failure {
 async fn collect(global: &Global, mesh: &Mesh, archive: &Archive, log_lines: u32) {
     let installation = Installation::find(global, mesh).await;
     listings::versions(installation.peer.as_ref().ok(), archive);
-    listings::doctor(installation.examine().await, archive);
+    listings::doctor(installation.examine(&crate::doctor::Args::default()).await, archive);
     let from_mesh = async {
         match &installation.peer {
             Ok(peer) => listings::collect(peer, archive).await,

@@ -16,6 +16,8 @@ mod tunnels;
 mod watch_scope;
 mod workloads;
 
+use tokio::sync::Semaphore;
+
 use self::cluster::{Access, Cluster};
 use self::peer::Peer;
 use self::report::{Check, Report, Status};
@@ -25,13 +27,17 @@ use crate::flags::Global;
 use crate::screen::Screen;
 
 /// Flags of `meshctl doctor`.
-#[derive(clap::Args)]
-pub struct Args {}
+#[derive(clap::Args, Default)]
+pub struct Args {
+    /// Probe the path between each pair of nodes, also with more than 100 gateways
+    #[arg(long)]
+    all_paths: bool,
+}
 
 /// Runs all checks and prints their results. The exit code is 1 if one failed.
-pub async fn run(global: &Global, mesh: &Mesh, screen: &Screen, _: Args) -> Result<Outcome, Failure> {
+pub async fn run(global: &Global, mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     screen.refuse_names("doctor")?;
-    let report = Installation::find(global, mesh).await.examine().await;
+    let report = Installation::find(global, mesh).await.examine(&args).await;
     if screen.is_document() {
         screen.document(&report)?;
     } else {
@@ -60,9 +66,9 @@ impl Installation {
     }
 
     /// Runs all checks.
-    pub async fn examine(&self) -> Report {
+    pub async fn examine(&self, args: &Args) -> Report {
         let (peer, cluster) = (self.peer.as_ref().ok(), self.access.cluster());
-        let (in_cluster, in_mesh) = tokio::join!(cluster_checks(cluster, peer), mesh_checks(peer));
+        let (in_cluster, in_mesh) = tokio::join!(cluster_checks(cluster, peer), mesh_checks(peer, args));
         let mut checks = vec![self.access.check()];
         checks.extend(in_cluster);
         checks.push(self.connection());
@@ -103,20 +109,28 @@ async fn cluster_checks(cluster: Option<&Cluster>, peer: Option<&Peer>) -> Vec<C
     checks
 }
 
-async fn mesh_checks(peer: Option<&Peer>) -> Vec<Check> {
+async fn mesh_checks(peer: Option<&Peer>, args: &Args) -> Vec<Check> {
     let Some(peer) = peer else { return report::skip_all(report::NEED_PEER, "it needs a peer") };
     // The clocks are read first and alone, because a delay makes their readings less exact.
     let clocks = clocks::read(peer).await;
-    let (agreement, [leader, findings], listeners, certificates, tunnels, nodes) = tokio::join!(
-        members::agreement(peer),
+    // Most checks make the peer connect to every node. In a large mesh, they would use up each other's time.
+    let turns = Semaphore::new(if peer.is_large() { 1 } else { Semaphore::MAX_PERMITS });
+    let (agreement, [leader, findings], listeners, certificates, tunnels, statuses) = tokio::join!(
+        in_turn(&turns, members::agreement(peer)),
         members::leader_and_findings(peer),
-        addresses::listeners(peer),
-        certificates::check(peer, clocks.now()),
-        tunnels::check(peer),
-        nodes::check(peer),
+        in_turn(&turns, addresses::listeners(peer)),
+        in_turn(&turns, certificates::check(peer, clocks.now())),
+        in_turn(&turns, tunnels::check(peer, args.all_paths)),
+        in_turn(&turns, nodes::read(peer)),
     );
+    let tunnels = tunnels::with_limits(tunnels, statuses.as_ref().map_or(&[], |response| &response.nodes));
     let ready = members::ready(peer);
     let versions = members::versions(peer);
     let checks = [ready, leader, agreement, versions, clocks.check(), findings, listeners, certificates, tunnels];
-    checks.into_iter().chain(nodes).collect()
+    checks.into_iter().chain(nodes::check(&statuses)).collect()
+}
+
+async fn in_turn<T>(turns: &Semaphore, check: impl Future<Output = T>) -> T {
+    let _turn = turns.acquire().await;
+    check.await
 }

@@ -406,6 +406,69 @@ tests:
     eval_time: 1h
     exp_samples: []
 
+- name: in a large mesh, an isolated node is one alert, and series that appear with a fault raise theirs
+  interval: 1m
+  input_series:
+  - *a
+  - *b
+  - *c
+  - {series: 'meshgate_build_info{instance="d:15020",node="d"}', values: 1x60}
+  # Each peer lists the next live one, and the dead ones. `c` is cut off after 5 minutes.
+  - {series: 'meshgate_peer_up{instance="a:15020",peer="b"}', values: 1x60}
+  - {series: 'meshgate_peer_up{instance="b:15020",peer="c"}', values: 1x4 0x55}
+  - {series: 'meshgate_peer_up{instance="b:15020",peer="d"}', values: _x5 1x55}
+  - {series: 'meshgate_peer_up{instance="c:15020",peer="d"}', values: 1x4 0x55}
+  - {series: 'meshgate_peer_up{instance="c:15020",peer="a"}', values: _x5 0x55}
+  - {series: 'meshgate_peer_up{instance="d:15020",peer="a"}', values: 1x60}
+  - {series: 'meshgate_tunnel_peer_failures_total{instance="a:15020",peer="d",reason="dial"}', values: _x20 7+10x40}
+  alert_rule_test:
+  - alertname: MeshgatePeerDown
+    eval_time: 10m
+    exp_alerts:
+    - exp_labels: {severity: critical, node: c}
+      exp_annotations:
+        summary: A meshgate peer is down
+        description: No other peer can reach c. Run `meshctl peers`.
+        runbook_url: docs/guides/troubleshooting.md#meshgatepeerdown
+  - alertname: MeshgateTunnelFailing
+    eval_time: 27m
+    exp_alerts:
+    - exp_labels: {severity: critical}
+      exp_annotations:
+        summary: Tunnels fail between meshgate peers that are up
+        description: 'At least 1 tunnel(s) keep failing: a to d; run `meshctl doctor`.'
+        runbook_url: docs/guides/troubleshooting.md#meshgatetunnelfailing
+
+- name: a growing mesh is warned before it reaches a limit, and a short peak is not reported
+  interval: 1m
+  input_series:
+  - *a
+  - *b
+  - {series: 'meshgate_capacity_limit{instance="a:15020",resource="members"}', values: 1000x60}
+  - {series: 'meshgate_capacity_used{instance="a:15020",resource="members"}', values: 700x9 850x19 1000x30}
+  - {series: 'meshgate_capacity_limit{instance="b:15020",resource="tunnel_connections"}', values: 1000x60}
+  - {series: 'meshgate_capacity_used{instance="b:15020",resource="tunnel_connections"}', values: 10x14 900x7 10x37}
+  alert_rule_test:
+  - {alertname: MeshgateLimitNear, eval_time: 19m, exp_alerts: []}
+  - alertname: MeshgateLimitNear
+    eval_time: 21m
+    exp_alerts:
+    - exp_labels: {severity: warning, resource: members}
+      exp_annotations:
+        summary: meshgate is close to a limit
+        description: 85% of the limit on members is in use. Run `meshctl doctor`.
+        runbook_url: docs/guides/troubleshooting.md#meshgatelimitnear
+  - {alertname: MeshgateLimitReached, eval_time: 29m, exp_alerts: []}
+  - {alertname: MeshgateLimitNear, eval_time: 32m, exp_alerts: []}
+  - alertname: MeshgateLimitReached
+    eval_time: 32m
+    exp_alerts:
+    - exp_labels: {severity: critical, resource: members}
+      exp_annotations:
+        summary: meshgate has reached a limit
+        description: 100% of the limit on members is in use. Run `meshctl doctor`.
+        runbook_url: docs/guides/troubleshooting.md#meshgatelimitreached
+
 - name: two tunnels keep failing, and a third fails now and then
   interval: 1m
   input_series:
@@ -424,7 +487,7 @@ tests:
     - exp_labels: {severity: critical}
       exp_annotations:
         summary: Tunnels fail between meshgate peers that are up
-        description: '2 tunnel(s) keep failing: a to c; b to c; run `meshctl doctor`.'
+        description: 'At least 2 tunnel(s) keep failing: a to c; b to c; run `meshctl doctor`.'
         runbook_url: docs/guides/troubleshooting.md#meshgatetunnelfailing
   promql_expr_test:
   - expr: *fired
@@ -451,7 +514,7 @@ tests:
     - exp_labels: {severity: warning}
       exp_annotations:
         summary: UDP is blocked between meshgate peers
-        description: '2 tunnel(s) use TCP: a to c; c to a; run `meshctl doctor`.'
+        description: 'At least 2 tunnel(s) use TCP: a to c; c to a; run `meshctl doctor`.'
         runbook_url: docs/guides/troubleshooting.md#meshgatetunnelontcp
   - {alertname: MeshgateTunnelLoss, eval_time: 10m, exp_alerts: []}
   promql_expr_test:
@@ -479,7 +542,7 @@ tests:
     - exp_labels: {severity: warning}
       exp_annotations:
         summary: Packets are lost between meshgate peers
-        description: '1 tunnel(s) lose over 5% of their packets: a to b; run `meshctl doctor`.'
+        description: 'At least 1 tunnel(s) lose over 5% of their packets: a to b; run `meshctl doctor`.'
         runbook_url: docs/guides/troubleshooting.md#meshgatetunnelloss
   promql_expr_test:
   - expr: *fired

@@ -12,6 +12,8 @@ DATASOURCE = {"type": "prometheus", "uid": "${datasource}"}
 GRID_WIDTH = 24
 # The most lines in a graph of routes, workloads or tunnels.
 TOP = 10
+# The most lines in a graph of all peers.
+MAX_PEER_LINES = 100
 
 
 @dataclasses.dataclass
@@ -258,17 +260,30 @@ def mesh() -> Json:
     )
 
 
+def with_totals(of_tunnels: str, of_gateways: str) -> str:
+    """Adds the total of each gateway that lacks series for some of its tunnels, as in a large mesh. Its `peer` is `all`."""
+    connected = gauge("meshgate_tunnel_connected_peers", by="instance")
+    listed = f"count by (instance) ({once(series('meshgate_tunnel_rtt_seconds'))})"
+    incomplete = f"({connected} > 0 unless {connected} == {listed})"
+    return by_node(f'{of_tunnels} or label_replace({of_gateways} and {incomplete}, "peer", "all", "", "")')
+
+
 def fleet() -> Json:
     def per_node(metric: str) -> str:
         return by_node(gauge(metric, by="instance"))
 
-    def per_tunnel(metric: str) -> str:
-        return by_node(gauge(metric, by="instance, peer"))
+    def per_tunnel(metric: str, of_all: str) -> str:
+        return with_totals(gauge(metric, by="instance, peer"), gauge(of_all, by="instance"))
 
     up = f"max by (peer) ({series('meshgate_peer_up')})"
     expiry = "meshgate_certificate_expiry_timestamp_seconds"
     long_lived, short_lived = series(expiry, 'kind!~"node|workload|leader"'), series(expiry, 'kind=~"node|workload"')
     lost, sent = (rate(f"meshgate_tunnel_{name}_packets_total", by="instance, peer") for name in ("lost", "sent"))
+    all_lost, all_sent = (rate("meshgate_tunnel_packets_total", f'result="{name}"', by="instance") for name in ("lost", "sent"))
+    fallback = "meshgate_tunnel_fallback"
+    # Peers before 0.4.0 have no total.
+    on_tcp = gauge("meshgate_tunnel_connected_peers", 'transport="tcp"', by="instance") + " or " + gauge(fallback, by="instance")
+    capacity = f"max by (resource) ({series('meshgate_capacity_used')} / {series('meshgate_capacity_limit')})"
     tunnel = "{{node}} → {{peer}}"
     return dashboard(
         "fleet", "Peers, their tunnels, the leader, the configuration and certificates.",
@@ -280,7 +295,7 @@ def fleet() -> Json:
                  f"sum(1 - {up})", red_from=1),
             stat("Leader", "The reconciler that publishes the configuration.", "none",
                  f"max by (leader) ({series('meshgate_leader_known')}) == 1", label="leader"),
-            stat("Tunnels on TCP", "Tunnels that use TCP because UDP is blocked.", "short", gauge("meshgate_tunnel_fallback"), red_from=1),
+            stat("Tunnels on TCP", "Tunnels that use TCP because UDP is blocked.", "short", total(on_tcp), red_from=1),
             stat("Held resources", "The most resources that one peer holds back.", "short",
                  f"max({series('meshgate_config_held_resources')})", red_from=1),
             stat("Next expiry", "Time until the first certificate expires, apart from those of nodes and workloads.", "s",
@@ -290,8 +305,8 @@ def fleet() -> Json:
         [
             graph("Propagation", "From the publication of an edit until it is live on all peers.", "s",
                   percentiles("meshgate_config_propagation_seconds"), "No edits"),
-            graph("Revision", "The revision that each peer serves. A line that stays below the others is a peer that lags.", "none",
-                  {"{{node}}": per_node("meshgate_config_applied_rev")}, "No peers"),
+            graph("Revision", f"The revision of each peer, or of the {MAX_PEER_LINES} lowest. A line that stays below the others is a peer that lags.", "none",
+                  {"{{node}}": f"bottomk({MAX_PEER_LINES}, {per_node('meshgate_config_applied_rev')})"}, "No peers"),
             graph("Leader over time", "1 while a peer is the leader.", "none", {"{{node}}": per_node("meshgate_leader") + " == 1"}, "No leader"),
         ],
         [
@@ -302,20 +317,23 @@ def fleet() -> Json:
             graph("Node and workload certificates", "The least time left. Peers renew them with at least 12 hours left.", "s",
                   {"{{kind}}": f"min by (kind) ({short_lived}) - time()"}, "No peers"),
         ],
+        [graph("Limits", "The share in use of each limit that a growing cluster reaches.", "percentunit", {"{{resource}}": capacity}, "No peers")],
         "Tunnels",
         [
-            graph("Round-trip time", "The slowest tunnels.", "s", {tunnel: top(per_tunnel("meshgate_tunnel_rtt_seconds"))}),
-            graph("Packet loss", "The tunnels that lose the largest share of their packets.", "percentunit", {tunnel: top(by_node(ratio(lost, sent)))}),
+            graph("Round-trip time", "The slowest tunnels.", "s",
+                  {tunnel: top(per_tunnel("meshgate_tunnel_rtt_seconds", "meshgate_tunnel_max_rtt_seconds"))}),
+            graph("Packet loss", "The tunnels that lose the largest share of their packets.", "percentunit",
+                  {tunnel: top(with_totals(ratio(lost, sent), ratio(all_lost, all_sent)))}),
             graph("Failures", "Failures in the tunnel to a peer, by reason.", "ops", {
                 tunnel + ": {{reason}}": top(by_node(rate("meshgate_tunnel_peer_failures_total", by="instance, peer, reason") + " > 0")),
             }, "No failures"),
         ],
         [
-            graph("Packets", "The busiest tunnels, by packets sent.", "pps", {tunnel: top(by_node(sent))}),
+            graph("Packets", "The busiest tunnels, by packets sent.", "pps", {tunnel: top(with_totals(sent, all_sent))}),
             table("Path MTU", "The tunnels with the smallest packets.", "none", "Bytes",
-                  f"bottomk({TOP}, {per_tunnel('meshgate_tunnel_path_mtu_bytes')} > 0)", descending=False),
+                  f"bottomk({TOP}, {per_tunnel('meshgate_tunnel_path_mtu_bytes', 'meshgate_tunnel_min_path_mtu_bytes')} > 0)", descending=False),
             graph("TCP fallback", "1 while a tunnel uses TCP because UDP is blocked.", "none",
-                  {tunnel: top(per_tunnel("meshgate_tunnel_fallback") + " == 1")}, "All tunnels use UDP"),
+                  {tunnel: top(by_node(gauge(fallback, by="instance, peer")) + " == 1")}, "All tunnels use UDP"),
         ],
         "Peers",
         [

@@ -177,6 +177,7 @@ impl Run {
         options.issuer_secret = loaded.issuer_secret;
         options.watch_namespaces = loaded.watch_namespaces;
         options.startup_taint_key = loaded.startup_taint_key;
+        options.full_metrics_max_nodes = loaded.full_metrics_max_nodes;
         app::run_with(loaded.config, options)
     }
 }

@@ -10,6 +10,10 @@ pub use generated::replication::v1 as replication;
 pub use generated::snapshot::v1 as snapshot;
 pub use generated::tunnel::v1 as tunnel;
 
+/// The `problem` of an [`admin::TunnelProbe`] that was never sent. The message is frozen, so this text is all that
+/// tells such a probe from a failed one, and every release uses it.
+pub const NOT_PROBED: &str = "not probed, because other probes used up the time";
+
 /// The part of Envoy's external authorization protocol that the `ExternalAuth` filter speaks.
 pub mod ext_authz {
     tonic::include_proto!("envoy.service.auth.v3");

@@ -10,6 +10,7 @@ import { Table } from "./table.js";
 
 const EDITS_POLL_MS = 1000;
 const MAX_CHANGES_IN_ROW = 2;
+const MAX_BARS = 100;
 /** The keys that the leader fetched from an identity provider. The groups are the namespace and the provider's host. */
 const KEY_SET = /^keyset\/([^/]+)\/(.*)-[0-9a-f]+$/;
 
@@ -77,7 +78,7 @@ function timeline(edit) {
   const scale = slowest(edit) || 1;
   // Nodes that hold the edit up come first.
   const arrivals = edit.arrivals.toSorted((a, b) => Number(a.live) - Number(b.live) || b.afterMs - a.afterMs || compare(a.node, b.node));
-  const bars = arrivals.map(({ node, live, afterMs }) => {
+  const bars = arrivals.slice(0, MAX_BARS).map(({ node, live, afterMs }) => {
     const bar = svg("rect", { class: live ? "done" : "waiting", height: "100%", rx: 3, width: `${live ? Math.max(0.5, (100 * afterMs) / scale) : 100}%` });
     return h("li", {}, h("span", {}, node), svg("svg", { "aria-hidden": "true" }, bar), h("span", { class: "number" }, live ? duration(afterMs) : badge("waiting", "warn")));
   });
@@ -85,5 +86,6 @@ function timeline(edit) {
     h("h2", {}, `Revision ${revision(edit.head)} `, progress(edit)),
     h("p", { class: "text" }, `Published at ${clock(edit.publishedMs)}. Changed ${changes(edit, edit.changed.length)}.`),
     h("ul", { class: "bars", "aria-label": "Time until live on each node" }, bars),
+    bars.length < arrivals.length && h("p", { class: "muted" }, `Showing the ${MAX_BARS} slowest of ${count(arrivals.length, "node")}.`),
   ];
 }

@@ -1,8 +1,9 @@
 // Loads the state of the mesh for all views, and knows which parts of it are missing or out of date.
 
 import { describe, get, isOlderPeer } from "./api.js";
-import { some } from "./format.js";
-import { isPaused, poll } from "./live.js";
+import { warn } from "./banners.js";
+import { some, whole } from "./format.js";
+import { isPaused, poll, pollSlowdown, setMeshSize } from "./live.js";
 import { findProblems } from "./problems.js";
 
 const TICK_MS = 1000;
@@ -52,7 +53,7 @@ export const sourceOf = (name) => /** @type {Source} */ (SOURCES.find((it) => it
 export function gap({ error, loadedAt, ms, missing }) {
   if (error) return describe(error);
   if (!loadedAt) return "not loaded yet";
-  if (isPaused() || Date.now() - loadedAt > ms + GRACE_MS) return "out of date";
+  if (isPaused() || Date.now() - loadedAt > (ms + GRACE_MS) * pollSlowdown()) return "out of date";
   return some(missing.map(({ node, problem }) => `${node} ${problem}`), 3);
 }
 
@@ -60,6 +61,9 @@ export function gap({ error, loadedAt, ms, missing }) {
 export const emptyText = (name, none) => (gap(sourceOf(name)) ? `Unknown: ${gap(sourceOf(name))}` : none);
 
 export function assess() {
+  const peers = mesh.peers?.peers.length ?? 0;
+  setMeshSize(peers);
+  warn("pace", pollSlowdown() > 1 ? `With ${whole(peers)} peers, the page is updated ${pollSlowdown()} times less often than usual.` : "");
   health.problems = findProblems(mesh);
   health.gaps = isPaused() ? ["Updates are paused"] : SOURCES.filter(gap).map((it) => `${it.subject}: ${gap(it)}`);
   health.isLoading = SOURCES.some((it) => !it.loadedAt && !it.error);
@@ -71,7 +75,7 @@ const peerStates = () => mesh.peers?.peers.map((peer) => peer.state).join();
 /** @type {(source: Source, signal: AbortSignal) => Promise<void>} */
 async function load(source, signal) {
   const age = Date.now() - source.loadedAt;
-  if (age >= 0 && age < (source.isDue ? Math.min(source.ms, SOON_MS) : source.ms)) return;
+  if (age >= 0 && age < (source.isDue ? Math.min(source.ms, SOON_MS) : source.ms) * pollSlowdown()) return;
   const isFirst = !source.loadedAt;
   try {
     const response = await get(source.name, signal);
@@ -79,7 +83,9 @@ async function load(source, signal) {
     // An equal response keeps its identity, so that views can skip their work.
     const differs = JSON.stringify(response) !== JSON.stringify(mesh[source.name]);
     if (differs) Object.assign(mesh, { [source.name]: response });
-    if (!isFirst && ((differs && source.name === "findings") || states !== peerStates())) SOURCES.forEach((it) => (it.isDue = true));
+    // In a large mesh, some peer is nearly always starting or stopping.
+    const peersDiffer = pollSlowdown() === 1 && states !== peerStates();
+    if (!isFirst && ((differs && source.name === "findings") || peersDiffer)) SOURCES.forEach((it) => (it.isDue = true));
     Object.assign(source, { error: undefined, isDue: false, missing: "missing" in response ? response.missing : [] });
   } catch (error) {
     if (signal.aborted) return;

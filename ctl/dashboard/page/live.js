@@ -7,6 +7,19 @@ import { reportMissing, warn } from "./banners.js";
 const RETRY_MS = 1000;
 const MAX_RETRY_MS = 15000;
 
+/** Each time that the mesh grows by this many peers, polls take one more of their intervals. */
+const PEERS_FOR_EACH_INTERVAL = 250;
+
+let slowdown = 1;
+
+/** How many times longer than usual the intervals of polls are. Most polls make work for every peer. */
+export const pollSlowdown = () => slowdown;
+
+/** @param {number} peers */
+export function setMeshSize(peers) {
+  slowdown = Math.max(1, Math.ceil(peers / PEERS_FOR_EACH_INTERVAL));
+}
+
 const activity = new EventTarget();
 let paused = false;
 document.addEventListener("visibilitychange", () => activity.dispatchEvent(new Event("change")));
@@ -37,7 +50,7 @@ export function whileActive(signal, run) {
 const sleep = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /**
- * Repeats `load`, with `ms` between one's end and the next. A failure shows a banner about `subject`.
+ * Repeats `load`, with `ms` between one's end and the next, or more in a large mesh. A failure shows a banner about `subject`.
  * @type {(subject: string, ms: number, signal: AbortSignal, load: (active: AbortSignal) => Promise<void>) => void}
  */
 export function poll(subject, ms, signal, load) {
@@ -45,7 +58,7 @@ export function poll(subject, ms, signal, load) {
     while (!active.aborted) {
       const problem = await load(active).then(() => "", describe);
       if (!active.aborted) warn(subject, problem && `Cannot load ${subject}: ${problem}`);
-      await sleep(ms);
+      await sleep(ms * slowdown);
     }
   });
 }

@@ -8,6 +8,8 @@ import { count, decimal, groupBy, shorten } from "./format.js";
 
 /** With more nodes, labels point outward and lines have none. */
 const MAX_ROOMY_NODES = 6;
+/** With more nodes, the ends of lines and the chosen node come first, and then those with problems. */
+const MAX_NODES = 150;
 /** With more pairs, only those with problems or the most traffic are drawn. */
 const MAX_LINES = 70;
 /** From this packet loss on, a tunnel is marked as degraded. */
@@ -22,7 +24,11 @@ const IMPORTANCE = ["closed", "idle", "busy", "bad", "warn"];
 export const nodeTone = ({ state }) => (state === "serving" ? "good" : state === "unreachable" ? "bad" : "warn");
 
 /** @type {(peers: Peer[], links: Link[], chosen: string) => Child} */
-export function nodeMap(peers, links, chosen) {
+export function nodeMap(allPeers, links, chosen) {
+  const known = new Set(allPeers.map((peer) => peer.node));
+  const pairs = pairUp(allPeers, links.filter((link) => known.has(link.from) && known.has(link.to)));
+  const drawn = pairs.slice(-MAX_LINES);
+  const peers = peersToDraw(allPeers, new Set([chosen, ...drawn.flatMap(({ from, to }) => [from, to])]));
   const roomy = peers.length <= MAX_ROOMY_NODES;
   const radius = roomy ? (isNarrow() ? 100 : 135) : Math.max(150, peers.length * 3.4);
   const places = new Map(peers.map((peer, index) => {
@@ -31,8 +37,6 @@ export function nodeMap(peers, links, chosen) {
     return [peer.node, { x: radius * Math.cos(angle), y: radius * Math.sin(angle), degrees }];
   }));
   const place = (/** @type {string} */ node) => /** @type {Place} */ (places.get(node));
-  const pairs = pairUp(peers, links.filter((link) => places.has(link.from) && places.has(link.to)));
-  const drawn = pairs.slice(-MAX_LINES);
   const busiest = Math.max(1, ...drawn.map((pair) => pair.rate));
   const lines = drawn.map(({ from, to, rate, style }) => {
     const [a, b] = [place(from), place(to)];
@@ -54,7 +58,15 @@ export function nodeMap(peers, links, chosen) {
   return [
     svg("svg", { class: !roomy && !chosen && "crowded", role: "img", "aria-label": label, width, height, viewBox: `${-width / 2} ${-radius - margin} ${width} ${height}` }, lines, labels, nodes),
     drawn.length < pairs.length && h("p", { class: "muted" }, `Showing the ${MAX_LINES} most troubled or busiest of ${count(pairs.length, "pair")}. Choose a node to see its tunnels.`),
+    peers.length < allPeers.length && h("p", { class: "muted" }, `Showing ${MAX_NODES} of ${count(allPeers.length, "node")}.`),
   ];
+}
+
+/** The peers that fit on the map, in their given order. @type {(peers: Peer[], needed: Set<string>) => Peer[]} */
+function peersToDraw(peers, needed) {
+  const rank = (/** @type {Peer} */ peer) => (needed.has(peer.node) ? 0 : peer.state !== "serving" || peer.leader ? 1 : 2);
+  const kept = new Set(peers.toSorted((a, b) => rank(a) - rank(b)).slice(0, MAX_NODES));
+  return peers.filter((peer) => kept.has(peer));
 }
 
 /** Merges the two directions between each pair of nodes, the least important pair first. @param {Peer[]} peers @param {Link[]} links */

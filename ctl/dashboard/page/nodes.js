@@ -1,7 +1,7 @@
 // The nodes and the tunnels between them, as a map and as tables.
 
 import { get } from "./api.js";
-import { reportMissing } from "./banners.js";
+import { reportMissing, warn } from "./banners.js";
 import { h, patch } from "./dom.js";
 import { trafficColumns } from "./figures.js";
 import { compare, duration, percent, revision, whole } from "./format.js";
@@ -16,6 +16,8 @@ import { watchTraffic } from "./traffic.js";
 
 /** Every peer is asked for its tunnels, so this is slower than other polls. */
 const TUNNELS_POLL_MS = 3000;
+/** With more gateways, peers list only some tunnels, and the traffic of all pairs is too much to ask for. */
+const MAX_COMPLETE_GATEWAYS = 100;
 
 /** @type {View} */
 export function nodesView(root, signal) {
@@ -52,9 +54,23 @@ export function nodesView(root, signal) {
       render();
     }
   });
-  watchTraffic(signal, ["links"], (top) => {
-    traffic = top?.links ?? [];
+  watchLinks(signal, (links) => {
+    traffic = links;
     render();
+  });
+}
+
+/** Reports the traffic between nodes, unless the mesh is large. @type {(signal: AbortSignal, receive: (links: Call[]) => void) => void} */
+function watchLinks(signal, receive) {
+  let isDecided = false;
+  watchHealth(signal, () => {
+    if (isDecided || !mesh.peers) return;
+    isDecided = true;
+    if (mesh.peers.peers.filter((peer) => peer.roles.includes("gateway")).length <= MAX_COMPLETE_GATEWAYS) {
+      watchTraffic(signal, ["links"], (top) => receive(top?.links ?? []));
+    } else {
+      warn("links", `With more than ${MAX_COMPLETE_GATEWAYS} gateways, only the worst connected tunnels of each node are listed, without their traffic.`);
+    }
   });
 }
 

@@ -37,6 +37,30 @@ export default {
     await tab.page.close();
   },
 
+  async "5,000 nodes are drawn in part, and asked less often (simulated responses)"(context) {
+    const range = [...Array(5000).keys()];
+    const node = (n) => `node-${n}`;
+    const peers = range.map((n) => ({ node: node(n), state: n === 4998 ? "unreachable" : "serving", version: "0.4.0", head: null, lag: 0, roles: ["gateway"] }));
+    const tunnel = (n, step) => ({ from: node(n), to: node((n + step) % 5000), tunnel: { transport: n === 4000 ? "tcp" : "quic", rttMs: 0.4, lossPercent: 0, mtu: 1452 } });
+    const tunnels = range.flatMap((n) => [1, 2, 3, 4].map((step) => tunnel(n, step)));
+    const edits = [{ head: { epoch: 1, rev: 9 }, publishedMs: 0, changed: [], changedTotal: 0, arrivals: range.map((n) => ({ node: node(n), live: true, afterMs: n })) }];
+    const tab = await withResponses(context, { peers: [200, { peers }], tunnels: [200, { tunnels, missing: [] }], edits: [200, { edits }] });
+    await tab.shows("#banners", /With 5,000 peers, the page is updated 20 times less often/);
+    await tab.go("Nodes");
+    await tab.shows("#banners", /only the worst connected tunnels of each node are listed/);
+    await eventually(async () => assert.equal(await tab.page.locator("svg .line.warn").count(), 4));
+    assert.equal(await tab.page.locator("svg .node").count(), 150);
+    assert.equal(await tab.page.locator("svg .node.bad").count(), 1);
+    await tab.go("Edits");
+    await tab.shows("p.muted", /Showing the 100 slowest of 5,000 nodes/);
+    assert.equal(await tab.page.locator(".bars li").count(), 100);
+    const polls = tab.calls("status");
+    await tab.page.waitForTimeout(4000);
+    assert.ok(tab.calls("status") <= polls + 1);
+    assert.deepEqual(tab.errors, []);
+    await tab.page.close();
+  },
+
   async "without the admin socket, routes are listed and a banner says why traffic is not (simulated response)"(context) {
     const tab = await withResponses(context, { "top-details": [503, { error: "cannot reach the admin socket" }] });
     await tab.go("Routes");

@@ -8,7 +8,7 @@ use meshgate_proto::admin::ListGatewaysRequest;
 use serde_json::Value;
 
 use super::cluster::{self, Cluster, MANAGED, explanation, is_true, items, name, reference, text};
-use super::peer::Peer;
+use super::peer::{Peer, with_deadline};
 use super::report::{self, Check, Status};
 use super::watch_scope;
 use super::workloads::{self, RECONCILER, Workloads};
@@ -144,7 +144,8 @@ fn load_balancers(services: Result<Vec<Value>, Error>) -> Check {
 /// Checks that every listener is bound on every node.
 pub(super) async fn listeners(peer: &Peer) -> Check {
     let check = Check::new(report::LISTENERS);
-    let mut response = match peer.ask(peer.inspect().list_gateways(ListGatewaysRequest::default())).await {
+    let mut response = match peer.ask(peer.inspect().list_gateways(with_deadline(ListGatewaysRequest::default()))).await
+    {
         Ok(response) => response,
         Err(error) => return own_listeners(check, peer, error),
     };

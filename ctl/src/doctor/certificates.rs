@@ -5,7 +5,7 @@ use std::time::Duration;
 use meshgate_proto::admin::{CertificateInfo, ListCertificatesRequest};
 
 use super::addresses::few;
-use super::peer::Peer;
+use super::peer::{Peer, with_deadline};
 use super::report::{self, Check, Status};
 use crate::{certs, human};
 
@@ -19,7 +19,8 @@ const LIFETIME_PARTS: i64 = 6;
 
 pub(super) async fn check(peer: &Peer, now: i64) -> Check {
     let check = Check::new(report::CERTIFICATES);
-    let mut response = match peer.ask(peer.inspect().list_certificates(ListCertificatesRequest {})).await {
+    let mut response = match peer.ask(peer.inspect().list_certificates(with_deadline(ListCertificatesRequest {}))).await
+    {
         Ok(response) => response,
         Err(error) => return check.unreadable(error),
     };

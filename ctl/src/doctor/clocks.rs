@@ -3,13 +3,16 @@
 use std::time::Duration;
 
 use jiff::Timestamp;
+use meshgate_proto::admin::ReadClockRequest;
 
 use super::peer::{self, Answers, Peer, Unanswered};
 use super::report::{self, Check, Status};
 use crate::human;
 
-/// Clocks that are read at a time. The responses can be large, and they delay each other.
-const CONCURRENCY: usize = 4;
+/// Clocks that are read at a time.
+const CONCURRENCY: usize = 32;
+/// Clocks that are read at a time through an older peer. Its responses can be large, and they delay each other.
+const OLDER_CONCURRENCY: usize = 4;
 /// A skew that makes logs of different nodes hard to compare.
 const WARNING_SKEW: Duration = Duration::from_secs(5);
 /// A skew at which a new mesh certificate is not yet valid. Those are backdated by this much.
@@ -37,13 +40,26 @@ impl Offset {
 pub(super) struct Clocks<'a>(Result<Answers<'a, Offset>, String>);
 
 pub(super) async fn read(peer: &Peer) -> Clocks<'_> {
-    let readings = peer::each_node(peer.members.iter(), CONCURRENCY, move |node| offset(peer, node));
-    Clocks(peer::gather(readings).await)
+    let members = peer.members.iter();
+    Clocks(if clock(peer, "").await.is_ok() {
+        peer::gather(peer::each_node(members, CONCURRENCY, move |node| offset(clock(peer, node)))).await
+    } else {
+        let older_clock = move |node| async move { Ok(peer.diagnostics(node).await?.now_ms) };
+        peer::gather(peer::each_node(members, OLDER_CONCURRENCY, move |node| offset(older_clock(node)))).await
+    })
 }
 
-async fn offset(peer: &Peer, node: &str) -> Result<Offset, Unanswered> {
+/// A node's time, in Unix milliseconds.
+async fn clock(peer: &Peer, node: &str) -> Result<i64, Unanswered> {
+    let mut request = ReadClockRequest::default();
+    node.clone_into(&mut request.node);
+    let mut response = peer.ask(peer.probes().read_clock(request)).await.map_err(Unanswered::Request)?;
+    response.missing.pop().map_or(Ok(response.now_ms), |missing| Err(Unanswered::Node(missing.problem)))
+}
+
+async fn offset(clock: impl Future<Output = Result<i64, Unanswered>>) -> Result<Offset, Unanswered> {
     let before = Timestamp::now().as_millisecond();
-    let theirs = peer.diagnostics(node).await?.now_ms;
+    let theirs = clock.await?;
     let after = Timestamp::now().as_millisecond();
     Ok(Offset { least: theirs.saturating_sub(after), most: theirs.saturating_sub(before) })
 }

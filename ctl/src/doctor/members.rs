@@ -18,6 +18,11 @@ const CATCH_UP: Duration = Duration::from_secs(3);
 const OWN_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The warnings that say that a removed node may keep its access.
 const REMOVAL_CODES: [&str; 2] = ["MG0509", "MG0510"];
+/// The warnings that say that the mesh is close to a limit, and that it has reached one.
+const LIMIT_NEAR: &str = "MG0513";
+const LIMIT_REACHED: &str = "MG0514";
+const LIMIT_ADVICE: &str =
+    "The last good configuration keeps serving. The manual's limits say what is left out, and how to make room.";
 
 pub(super) fn ready(peer: &Peer) -> Check {
     let line = |member: &proto::Peer| match peer.status.not_ready_reason.as_str() {
@@ -118,7 +123,7 @@ fn behind(response: &VerifyResponse, newest: (u64, u64)) -> Vec<String> {
 
 pub(super) async fn agreement(peer: &Peer) -> Check {
     let check = Check::new(report::AGREEMENT);
-    let verify = async || peer.ask(peer.admin().verify(VerifyRequest {})).await;
+    let verify = async || peer.ask(peer.admin().verify(peer::with_deadline(VerifyRequest {}))).await;
     let mut response = match verify().await {
         Ok(response) => response,
         Err(error) => return check.unreadable(error),
@@ -178,6 +183,8 @@ fn findings(response: Result<proto::ListFindingsResponse, String>) -> Check {
     };
     let line = |finding: &Finding| analyze::statement(finding, &analyze::object(finding));
     let errors: Vec<_> = findings.iter().filter(|finding| finding.severity == "error").map(line).collect();
+    let with_codes =
+        |codes: &[&str]| findings.iter().filter(|it| codes.contains(&it.code.as_str())).map(line).collect();
     let warnings = match findings.len() - errors.len() {
         0 => String::new(),
         count => format!("; `meshctl analyze` shows {}", human::count(count, "warning")),
@@ -188,10 +195,12 @@ fn findings(response: Result<proto::ListFindingsResponse, String>) -> Check {
         errors,
         "Correct these objects. `meshctl analyze` lists all findings, and the manual's finding codes give the remedies.",
     )
+    .problem(Status::Failed, "the mesh has reached a limit", with_codes(&[LIMIT_REACHED]), LIMIT_ADVICE)
+    .problem(Status::Warning, "the mesh is close to a limit", with_codes(&[LIMIT_NEAR]), LIMIT_ADVICE)
     .problem(
         Status::Warning,
         "removed nodes may keep their access",
-        findings.iter().filter(|finding| REMOVAL_CODES.contains(&finding.code.as_str())).map(line).collect(),
+        with_codes(&REMOVAL_CODES),
         "Finish the upgrade of all peers, and of the reconcilers' Role.",
     )
 }

@@ -2,21 +2,26 @@
 
 use meshgate_proto::admin::{ListNodesRequest, ListNodesResponse, NodeStatus};
 
-use super::peer::Peer;
+use super::peer::{Peer, with_deadline};
 use super::report::{self, Check, Status, Topic};
 use crate::human;
 use crate::output::PluginState;
 
 const TOPICS: [Topic; 3] = [report::SOCKET_BUFFERS, report::KERNEL, report::CNI_PLUGIN];
 
-pub(super) async fn check(peer: &Peer) -> Vec<Check> {
-    let mut response = match peer.ask(peer.nodes().list_nodes(ListNodesRequest::default())).await {
-        Ok(response) => response,
-        Err(error) => return TOPICS.map(|topic| Check::new(topic).unreadable(&error)).into(),
-    };
+pub(super) async fn read(peer: &Peer) -> Result<ListNodesResponse, String> {
+    let mut response = peer.ask(peer.nodes().list_nodes(with_deadline(ListNodesRequest::default()))).await?;
     peer.retain_expected(&mut response.missing);
+    Ok(response)
+}
+
+pub(super) fn check(response: &Result<ListNodesResponse, String>) -> Vec<Check> {
+    let response = match response {
+        Ok(response) => response,
+        Err(error) => return TOPICS.map(|topic| Check::new(topic).unreadable(error)).into(),
+    };
     let is_ambient = response.nodes.iter().any(|node| PluginState::of(node).is_some());
-    let mut checks = vec![socket_buffers(&response).without(&response.missing)];
+    let mut checks = vec![socket_buffers(response).without(&response.missing)];
     if is_ambient {
         checks.extend([kernel(&response.nodes), plugin(&response.nodes)].map(|check| check.without(&response.missing)));
     } else {

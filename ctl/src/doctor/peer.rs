@@ -9,10 +9,11 @@ use meshgate_proto::admin::admin_client::AdminClient;
 use meshgate_proto::admin::ambient_client::AmbientClient;
 use meshgate_proto::admin::inspect_client::InspectClient;
 use meshgate_proto::admin::nodes_client::NodesClient;
+use meshgate_proto::admin::probes_client::ProbesClient;
 use meshgate_proto::admin::{self as proto, GetDiagnosticsResponse, GetStatusResponse, MissingNode};
 use tokio::time::{Instant, timeout_at};
 use tonic::transport::Channel;
-use tonic::{Code, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 use crate::connect::{MAX_RESPONSE_SIZE, Mesh, RESPONSE_TIMEOUT, describe};
 use crate::failure::Failure;
@@ -21,6 +22,10 @@ use crate::failure::Failure;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(25);
 /// Timeout for asking every node one question.
 const ALL_NODES_TIMEOUT: Duration = Duration::from_secs(60);
+/// Replaces [`ALL_NODES_TIMEOUT`] if it gives more time: 30 s for each 1,000 nodes.
+const TIMEOUT_FOR_EACH_NODE: Duration = Duration::from_millis(30);
+/// The most gateways of a mesh that is not large.
+const MAX_SMALL_MESH: usize = 100;
 
 /// A peer that responded.
 pub struct Peer {
@@ -37,7 +42,7 @@ impl Peer {
     /// Connects to the first peer that responds. The error has a line for each attempt.
     pub(super) async fn connect(mesh: &Mesh) -> Result<Self, Vec<String>> {
         let connected = mesh.call_channel(RESPONSE_TIMEOUT, async |channel: Channel| {
-            let mut admin = AdminClient::new(channel.clone());
+            let mut admin = AdminClient::new(channel.clone()).max_decoding_message_size(MAX_RESPONSE_SIZE);
             let status = admin.get_status(proto::GetStatusRequest {}).await?.into_inner();
             let members = admin.list_peers(proto::ListPeersRequest {}).await?.into_inner().peers;
             Ok(Response::new(Peer { channel, status, members, cluster_nodes: None }))
@@ -54,6 +59,11 @@ impl Peer {
     pub(super) fn set_cluster_nodes(&mut self, nodes: BTreeSet<String>) {
         self.members.retain(|member| !is_unreachable(member) || nodes.contains(&member.node));
         self.cluster_nodes = Some(nodes);
+    }
+
+    /// Whether there are too many gateways to probe each pair.
+    pub(super) fn is_large(&self) -> bool {
+        self.members.iter().filter(|member| is_gateway(member)).count() > MAX_SMALL_MESH
     }
 
     /// Whether a node should respond.
@@ -87,6 +97,11 @@ impl Peer {
         NodesClient::new(self.channel.clone()).max_decoding_message_size(MAX_RESPONSE_SIZE)
     }
 
+    /// A client of the `Probes` service.
+    pub(super) fn probes(&self) -> ProbesClient<Channel> {
+        ProbesClient::new(self.channel.clone())
+    }
+
     /// Waits for a response of this peer. The error is a message for the user.
     pub async fn ask<T>(&self, call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, String> {
         let node = &self.status.node;
@@ -106,6 +121,13 @@ impl Peer {
         let mut response = self.ask(self.inspect().get_diagnostics(request)).await.map_err(Unanswered::Request)?;
         response.missing.pop().map_or(Ok(response), |missing| Err(Unanswered::Node(missing.problem)))
     }
+}
+
+/// A request that tells the peer how long [`Peer::ask`] waits, so that it has the time to reach all nodes of a large mesh.
+pub(super) fn with_deadline<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.set_timeout(REQUEST_TIMEOUT);
+    request
 }
 
 /// Why a node's data is missing.
@@ -133,11 +155,14 @@ pub fn each_node<'a, T: 'a, F: Future<Output = Result<T, Unanswered>> + 'a>(
     concurrency: usize,
     ask: impl Fn(&'a str) -> F + 'a,
 ) -> impl Stream<Item = (&'a str, Result<T, Unanswered>)> + 'a {
-    let deadline = Instant::now() + ALL_NODES_TIMEOUT;
+    let members = Vec::from_iter(members);
+    let nodes = u32::try_from(members.len()).unwrap_or(u32::MAX);
+    let total = ALL_NODES_TIMEOUT.max(TIMEOUT_FOR_EACH_NODE.saturating_mul(nodes));
+    let deadline = Instant::now() + total;
     let one = move |member: &'a proto::Peer| {
         let call = ask(&member.node);
         async move {
-            let late = || Err(Unanswered::Node(format!("was not reached within the total of {ALL_NODES_TIMEOUT:?}")));
+            let late = || Err(Unanswered::Node(format!("was not reached within the total of {total:.0?}")));
             let result = if is_unreachable(member) {
                 Err(Unanswered::Node("is unreachable".to_owned()))
             } else if Instant::now() >= deadline {

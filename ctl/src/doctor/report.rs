@@ -9,7 +9,7 @@ use crate::{human, program};
 /// Details that are printed for a check without `-o wide`.
 const SHOWN_DETAILS: usize = 8;
 /// Details that are kept for one kind of problem.
-const MAX_DETAILS: usize = 500;
+pub(super) const MAX_DETAILS: usize = 500;
 /// The column at which advice is wrapped.
 const WIDTH: usize = 120;
 /// The width of the status column, with its indentation.
@@ -132,6 +132,11 @@ impl Check {
         self.details.extend(details);
         self.advice.push(program::hint(&advice.into()));
         self
+    }
+
+    /// Adds to the summary how far the result goes, whatever it is.
+    pub(super) fn with_scope(self, scope: &str) -> Self {
+        Self { summary: format!("{}; {scope}", self.summary), ..self }
     }
 
     /// Adds details that are no problem.

@@ -25,6 +25,8 @@ pub struct ExtendedConfig {
     pub watch_namespaces: Option<BTreeSet<String>>,
     /// `kubernetes.startupTaintKey`.
     pub startup_taint_key: Option<String>,
+    /// `kubernetes.fullMetricsMaxNodes`.
+    pub full_metrics_max_nodes: Option<u32>,
 }
 
 /// The sections that have further keys.
@@ -54,6 +56,7 @@ impl ExtendedConfig {
             exclude_outbound: sections.ambient.unwrap_or_default().exclusions()?,
             watch_namespaces: sections.kubernetes.as_ref().map_or(Ok(None), KubernetesSection::watch_namespaces)?,
             startup_taint_key: sections.kubernetes.as_ref().map_or(Ok(None), KubernetesSection::startup_taint_key)?,
+            full_metrics_max_nodes: sections.kubernetes.as_ref().and_then(|section| section.full_metrics_max_nodes),
             issuer_secret: sections.kubernetes.map_or(Ok(None), KubernetesSection::issuer_secret)?,
         })
     }
@@ -83,6 +86,17 @@ mod tests {
     fn a_bad_exclusion_is_named() {
         assert!(excluded("80, db").unwrap_err().to_string().starts_with("ambient.excludeOutbound[1]: \"db\""));
         assert!(excluded(&"80,".repeat(65)).unwrap_err().to_string().contains("at most 64"));
+    }
+
+    #[test]
+    fn the_size_up_to_which_metrics_are_full_is_a_number_of_nodes() {
+        let parse = |value: &str| {
+            let text = format!("{{node: a, address: 10.0.0.1, run: /r, state: /t, kubernetes: {{{value}}}}}");
+            ExtendedConfig::parse(&text, Overrides::default()).map(|loaded| loaded.full_metrics_max_nodes)
+        };
+        assert_eq!(parse("").unwrap(), None);
+        assert_eq!(parse("fullMetricsMaxNodes: 300").unwrap(), Some(300));
+        assert!(parse("fullMetricsMaxNodes: -1").unwrap_err().to_string().contains("fullMetricsMaxNodes"));
     }
 
     fn watched(section: &str) -> anyhow::Result<Option<Vec<String>>> {

@@ -100,6 +100,10 @@ pub(super) struct KubernetesSection {
     /// `meshgate.dev/not-ready`. Only reconcilers use it.
     #[serde(default)]
     startup_taint_key: Option<String>,
+    /// The most gateways with which a peer has metrics about every other peer. A [larger mesh](metrics.md#large-meshes)
+    /// has them for only a few. If unset, it is 100.
+    #[serde(default)]
+    pub(super) full_metrics_max_nodes: Option<u32>,
 }
 
 impl From<KubernetesSection> for Kubernetes {

@@ -260,8 +260,14 @@ impl Config {
     /// # Errors
     /// The file is unreadable or invalid. The message names the file and the key.
     pub fn load(path: &Path, overrides: Overrides) -> anyhow::Result<Self> {
-        let ExtendedConfig { config, exclude_outbound, issuer_secret, watch_namespaces, startup_taint_key } =
-            ExtendedConfig::load(path, overrides)?;
+        let ExtendedConfig {
+            config,
+            exclude_outbound,
+            issuer_secret,
+            watch_namespaces,
+            startup_taint_key,
+            full_metrics_max_nodes,
+        } = ExtendedConfig::load(path, overrides)?;
         let path = path.display();
         ensure!(
             exclude_outbound.is_empty(),
@@ -274,6 +280,10 @@ impl Config {
         ensure!(
             startup_taint_key.is_none(),
             "configuration {path}: kubernetes.startupTaintKey: needs `ExtendedConfig::load`"
+        );
+        ensure!(
+            full_metrics_max_nodes.is_none(),
+            "configuration {path}: kubernetes.fullMetricsMaxNodes: needs `ExtendedConfig::load`"
         );
         ensure!(issuer_secret.is_none(), "configuration {path}: kubernetes.issuerSecret: needs `ExtendedConfig::load`");
         Ok(config)

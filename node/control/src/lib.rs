@@ -58,6 +58,7 @@ use self::key_sets::{KeySetChannels, KeySetFetcher, ProviderResolver};
 pub use self::node_sets::SealingKeySource;
 use self::query::Query;
 pub use self::query::QueryView;
+pub use self::quota::QuotaLimits;
 use self::source::{Nodes, SourceConfig, Wake};
 use self::trust::TrustInputs;
 

@@ -56,6 +56,29 @@ impl Size {
     }
 }
 
+/// The sizes from which new resources are over quota. The rest is reserved for updates and policies.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct QuotaLimits {
+    /// Resources of the whole mesh.
+    pub resources: usize,
+    /// Bytes of the whole mesh.
+    pub bytes: usize,
+    /// Resources of one namespace.
+    pub namespace_resources: usize,
+    /// Bytes of one namespace.
+    pub namespace_bytes: usize,
+}
+
+impl QuotaLimits {
+    /// The limits of every mesh.
+    pub fn for_new_resources() -> Self {
+        let Size { resources, bytes } = MESH.limit(QuotaClass::New);
+        let namespace = MESH.share().limit(QuotaClass::New);
+        QuotaLimits { resources, bytes, namespace_resources: namespace.resources, namespace_bytes: namespace.bytes }
+    }
+}
+
 /// Why a valid resource is not published.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum QuotaExceeded {

@@ -369,7 +369,7 @@ impl StatusReader {
         self.contents.write().uncaptured = findings;
     }
 
-    /// Sets or clears a finding about the mesh's trust, which belongs to no object of the source.
+    /// Sets or clears a finding about the mesh's trust or capacity, which belongs to no object of the source.
     pub fn set_trust_finding(&self, code: &'static str, severity: Severity, message: Option<String>) {
         let mut contents = self.contents.write();
         contents.trust.remove(code);

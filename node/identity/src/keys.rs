@@ -177,6 +177,11 @@ impl KeyStore {
         self.read(HashMap::len)
     }
 
+    /// The most keys that it holds.
+    pub fn max_len(&self) -> usize {
+        MAX_KEYS
+    }
+
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
         self.len() == 0

@@ -83,6 +83,11 @@ impl MemoryWatch {
         self.limit
     }
 
+    /// The bytes that count towards the limit now.
+    pub fn used(&self) -> u64 {
+        self.sample().used
+    }
+
     /// Takes samples until `stopped` returns true. It blocks, so give it a thread. `release` makes the allocator return
     /// its free memory to the kernel, which it otherwise does only while the process allocates.
     pub fn run(mut self, release: impl Fn(), stopped: impl Fn() -> bool) {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::StreamExt;
@@ -55,7 +56,7 @@ impl AmbientService {
     pub(super) fn new(context: Arc<AdminContext>) -> Self {
         let local =
             Arc::new(PodReporter { data_plane: Arc::clone(&context.surroundings), others: Arc::new(NeverLeads) });
-        AmbientService(FanOut { context, local, peers_up: None })
+        AmbientService(FanOut { context, local, peers_up: None, extra_time: Duration::ZERO })
     }
 }
 

@@ -17,6 +17,9 @@ use super::{count, head_to_proto, names};
 /// The most revisions in a response.
 const MAX_LISTED_EDITS: usize = 32;
 
+/// The most arrivals in a response, over all its revisions. The newest revision is always listed.
+const MAX_LISTED_ARRIVALS: usize = 20_000;
+
 /// A revision that is not live everywhere after this long is counted in the histogram anyway, above its last bound.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -85,13 +88,19 @@ impl EditLog {
             }
         }
         edits.drain(..surplus);
+        // Each revision has an entry for every node, so one that is counted stays only while it can be listed.
+        let unlisted = edits.len().saturating_sub(MAX_LISTED_EDITS);
+        let done = edits.iter().take(unlisted).take_while(|edit| edit.counted).count();
+        edits.drain(..done);
         edits.iter().any(|edit| !edit.counted)
     }
 
     /// The latest revisions of an epoch, newest first.
     pub(super) fn list(&self, epoch: u64) -> pb::ListEditsResponse {
         let edits = self.edits.lock();
-        let latest = edits.iter().rev().filter(|edit| edit.publication.head.epoch == epoch).take(MAX_LISTED_EDITS);
+        let nodes = edits.back().map_or(0, |edit| edit.live.len() + edit.waiting.len());
+        let listed = (MAX_LISTED_ARRIVALS / nodes.max(1)).clamp(1, MAX_LISTED_EDITS);
+        let latest = edits.iter().rev().filter(|edit| edit.publication.head.epoch == epoch).take(listed);
         pb::ListEditsResponse { edits: latest.map(Edit::to_proto).collect() }
     }
 }
@@ -198,6 +207,17 @@ mod tests {
         assert_eq!((histogram(&log, "count"), histogram(&log, "sum")), (1.0, 0.008));
         let times = Vec::from_iter(log.list(1).edits[0].arrivals.iter().map(|arrival| arrival.after_ms));
         assert_eq!(times, [1.0, 8.0, 60_000.0]);
+    }
+
+    #[test]
+    fn a_large_mesh_keeps_and_lists_few_revisions() {
+        let (log, start) = (EditLog::new(), Instant::now());
+        let names = Vec::from_iter((0..5000).map(|number| number.to_string()));
+        let all = required(&Vec::from_iter(names.iter().map(|name| (name.as_str(), 40, start))));
+        log.update((1..=40).map(|rev| publication(1, rev, start)).collect(), &all, start);
+        assert_eq!(log.edits.lock().len(), MAX_LISTED_EDITS);
+        assert_eq!(histogram(&log, "count"), 40.0);
+        assert_eq!(Vec::from_iter(log.list(1).edits.iter().map(|edit| edit.arrivals.len())), [5000; 4]);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{ForwardError, ForwardHandler};
 use prost::Message;
 use tokio::sync::watch;
-use tonic::Status;
+use tonic::{Request, Status};
 
 use super::AdminContext;
 use super::mesh_health::PeersUp;
@@ -29,8 +29,14 @@ const MAX_NODES_AT_ONCE: usize = 64;
 /// How long one node may take to respond.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// How long all nodes may take. It is shorter than meshctl's own timeout.
+/// How long all nodes may take. It is shorter than [`CALLER_TIMEOUT`].
 const TOTAL_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// How long a caller waits that names no deadline, such as most commands of meshctl.
+const CALLER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The most that a caller's deadline adds to [`TOTAL_TIMEOUT`].
+const MAX_EXTRA_TIME: Duration = Duration::from_secs(16);
 
 /// Timeout for calls forwarded to the leader. A `Wait` gets this on top of its own timeout.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -43,6 +49,8 @@ pub(super) enum NodeError {
     Older,
     Timeout,
     NotAsked,
+    /// It was asked so late that it had less than [`NODE_TIMEOUT`].
+    CutShort,
     TooLarge,
     Failed(String),
 }
@@ -62,6 +70,7 @@ impl fmt::Display for NodeError {
             NodeError::Older => "runs an older version",
             NodeError::Timeout => "did not respond in time",
             NodeError::NotAsked => "was not asked, because other nodes used up the time",
+            NodeError::CutShort => "had too little time to respond, because other nodes used it up",
             NodeError::TooLarge => "is left out, fully or in part, to limit the size of the response",
             NodeError::Failed(problem) => problem,
         })
@@ -87,6 +96,28 @@ pub(super) struct FanOut {
     pub local: Arc<dyn ForwardHandler>,
     /// Tells a dead node that gossip has forgotten from one that was never in the mesh.
     pub peers_up: Option<watch::Receiver<PeersUp>>,
+    /// Added to [`TOTAL_TIMEOUT`].
+    pub extra_time: Duration,
+}
+
+/// How much longer than usual a call may take, according to its gRPC deadline.
+pub(super) fn extra_time<T>(request: &Request<T>) -> Duration {
+    let timeout = request.metadata().get("grpc-timeout").and_then(|value| parse_timeout(value.to_str().ok()?));
+    timeout.unwrap_or_default().saturating_sub(CALLER_TIMEOUT).min(MAX_EXTRA_TIME)
+}
+
+fn parse_timeout(text: &str) -> Option<Duration> {
+    let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
+    let unit = match unit {
+        "H" => Duration::from_secs(3600),
+        "M" => Duration::from_secs(60),
+        "S" => Duration::from_secs(1),
+        "m" => Duration::from_millis(1),
+        "u" => Duration::from_micros(1),
+        "n" => Duration::from_nanos(1),
+        _ => return None,
+    };
+    unit.checked_mul(number.parse().ok()?)
 }
 
 impl FanOut {
@@ -97,13 +128,15 @@ impl FanOut {
         method: &'static str,
         body: Bytes,
     ) -> BoxStream<'static, (NodeName, Result<T, NodeError>)> {
-        let (this, deadline) = (self.clone(), Instant::now() + TOTAL_TIMEOUT);
+        let (this, deadline) = (self.clone(), Instant::now() + TOTAL_TIMEOUT + self.extra_time);
         let ask = move |node: NodeName| {
             let (this, body) = (this.clone(), body.clone());
             async move {
                 let within = deadline.saturating_duration_since(Instant::now()).min(NODE_TIMEOUT);
-                let report = this.ask(&node, method, body, within).await;
-                (node, report)
+                match this.ask(&node, method, body, within).await {
+                    Err(NodeError::Timeout) if within < NODE_TIMEOUT => (node, Err(NodeError::CutShort)),
+                    report => (node, report),
+                }
             }
         };
         futures_util::stream::iter(nodes).map(ask).buffer_unordered(MAX_NODES_AT_ONCE).boxed()
@@ -169,6 +202,18 @@ pub(super) async fn ask_leader<T: Message + Default>(
 mod tests {
     use super::*;
     use crate::admin::testing::member;
+
+    #[test]
+    fn only_a_long_deadline_adds_time_and_only_so_much() {
+        let extra = |seconds| {
+            let mut request = Request::new(());
+            request.set_timeout(Duration::from_secs(seconds));
+            extra_time(&request).as_secs()
+        };
+        assert_eq!([1, 5, 8, 25, 1_000_000].map(extra), [0, 0, 3, 16, 16]);
+        assert_eq!(extra_time(&Request::new(())), Duration::ZERO);
+        assert_eq!(["", "S", "-1S", "5x", "5\u{e9}"].map(parse_timeout), [None; 5]);
+    }
 
     #[test]
     fn an_older_peer_is_told_from_an_unreachable_one() {

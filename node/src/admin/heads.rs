@@ -31,7 +31,10 @@ pub(super) enum Ask {
     /// In a large mesh, those that do not follow the leader.
     Others,
     /// A live member has an empty root unless it responds, or is too old to be asked.
-    All,
+    All {
+        /// Added to [`MEMBERS_TIMEOUT`].
+        extra_time: Duration,
+    },
 }
 
 #[derive(Message)]
@@ -62,7 +65,8 @@ pub(super) async fn current_members(context: &Arc<AdminContext>, ask: Ask) -> Ar
         return members;
     }
     let local = Arc::new(HeadReporter { context: Arc::clone(context), others: Arc::new(NeverLeads) });
-    let fan_out = FanOut { context: Arc::clone(context), local, peers_up: None };
+    let extra_time = if let Ask::All { extra_time } = ask { extra_time } else { Duration::ZERO };
+    let fan_out = FanOut { context: Arc::clone(context), local, peers_up: None, extra_time };
     let mut listed = HashMap::new();
     if let Some(leader) = context.leader_claim().filter(|_| members.has_old_heads())
         && let Ok(Heads { heads }) = fan_out.ask(&leader.node, FOLLOWER_HEADS, Bytes::new(), LEADER_TIMEOUT).await
@@ -71,11 +75,12 @@ pub(super) async fn current_members(context: &Arc<AdminContext>, ask: Ask) -> Ar
     }
     let listed_head = |member: &NodeMetadata| listed.get(&member.node).filter(|it| it.instance == member.instance.0);
     let mut asked = Vec::from_iter(members.alive().map(|member| &member.facts));
-    asked.retain(|member| ask == Ask::All || listed_head(member).is_none());
+    asked.retain(|member| ask != Ask::Others || listed_head(member).is_none());
     // Those that the leader lacks come first, because the time may not suffice for all.
     asked.sort_by_key(|member| listed_head(member).is_some());
     let responses = fan_out.ask_each::<Head>(asked.iter().map(|it| it.node.clone()).collect(), OWN_HEAD, Bytes::new());
-    let responses: HashMap<_, _> = responses.take_until(tokio::time::sleep(MEMBERS_TIMEOUT)).collect().await;
+    let responses: HashMap<_, _> =
+        responses.take_until(tokio::time::sleep(MEMBERS_TIMEOUT + extra_time)).collect().await;
     let alive = HashSet::<&NodeName>::from_iter(members.alive().map(|member| &member.facts.node));
     Arc::new(members.updated(|member| {
         let response = responses.get(&member.node);
@@ -83,7 +88,10 @@ pub(super) async fn current_members(context: &Arc<AdminContext>, ask: Ask) -> Ar
             member.head = SnapshotId { epoch: head.epoch, rev: head.rev };
             member.roots.clone_from(&head.root);
         }
-        if ask == Ask::All && alive.contains(&member.node) && !matches!(response, Some(Ok(_) | Err(NodeError::Older))) {
+        if ask != Ask::Others
+            && alive.contains(&member.node)
+            && !matches!(response, Some(Ok(_) | Err(NodeError::Older)))
+        {
             member.roots.clear();
         }
     }))

@@ -26,8 +26,12 @@ const DISCOVERY_TIME: Duration = Duration::from_secs(15);
 /// How long a dead gateway is remembered. Gossip forgets it sooner, which would end an alert.
 const DEAD_GATEWAY_MEMORY: Duration = Duration::from_secs(900);
 
-/// Interval of the check for these times while a peer or the leader is missing.
+/// Interval of the check while a warning about a peer or the leader may become due.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// Interval of the check for [`DEAD_GATEWAY_MEMORY`]. Each check reads all members, and a large mesh nearly always has
+/// a dead one.
+const FORGET_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Whether each other node is alive.
 pub(super) type PeersUp = BTreeMap<NodeName, bool>;
@@ -59,9 +63,10 @@ pub(super) async fn follow(
                 events.iter().for_each(Event::log);
             }
             peers_up.send_replace(health.peers_up());
+            let pause = health.next_check();
             tokio::select! {
                 changed = members.changed() => if changed.is_err() { return },
-                () = tokio::time::sleep(CHECK_INTERVAL), if !health.is_complete() => {}
+                () = tokio::time::sleep(pause.unwrap_or_default()), if pause.is_some() => {}
             }
         }
     };
@@ -168,9 +173,14 @@ impl MeshHealth {
         (is_new && self.last_leader.as_ref() != Some(&self.own)).then_some(Event::NoLeader)
     }
 
-    /// Whether all peers are alive and there is a leader, so that only gossip can change anything.
-    fn is_complete(&self) -> bool {
-        self.leaderless_since.is_none() && self.peers.values().all(|peer| peer.state == PeerState::Up)
+    /// The time until the next update. `None` if only gossip can change anything.
+    fn next_check(&self) -> Option<Duration> {
+        let any = |state| self.peers.values().any(|peer| peer.state == state);
+        let awaits_leader = self.leaderless_since.is_some() && !self.warned_leaderless;
+        if awaits_leader || any(PeerState::Discovered) || any(PeerState::Suspect) {
+            return Some(CHECK_INTERVAL);
+        }
+        any(PeerState::Down).then_some(FORGET_INTERVAL)
     }
 
     fn peers_up(&self) -> PeersUp {
@@ -258,6 +268,17 @@ mod tests {
         assert_eq!(a.sees(&[member("a", true), leader("b")], 3), []);
         assert_eq!(a.sees(&[member("a", true), left.clone()], 4), []);
         assert_eq!((a.sees(&[leader("a"), left], 60), a.is_up("b")), (vec![], None));
+    }
+
+    #[test]
+    fn a_dead_peer_is_checked_often_only_until_it_is_reported() {
+        let mut a = Observer::new();
+        a.sees(&[leader("a"), member("b", true)], 1);
+        assert_eq!(a.0.next_check(), None);
+        a.sees(&[leader("a"), member("b", false)], 1);
+        assert_eq!(a.0.next_check(), Some(CHECK_INTERVAL));
+        a.sees(&[leader("a"), member("b", false)], 2);
+        assert_eq!(a.0.next_check(), Some(FORGET_INTERVAL));
     }
 
     #[test]

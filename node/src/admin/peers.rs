@@ -1,6 +1,7 @@
 //! `ListPeers` and `Verify`: the members of the mesh, and whether they all serve the same configuration.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use meshgate_core::snapshot::{Digest, SnapshotId};
 use meshgate_identity::NodeName;
@@ -74,7 +75,7 @@ fn peer(context: &AdminContext, member: &Member, newest: SnapshotId, leader: boo
 }
 
 /// Recomputes the digests of the applied snapshot and compares them with those of the other peers.
-pub(super) async fn verify(context: &Arc<AdminContext>) -> pb::VerifyResponse {
+pub(super) async fn verify(context: &Arc<AdminContext>, extra_time: Duration) -> pb::VerifyResponse {
     let Some(applied) = context.applied.borrow().clone() else {
         return pb::VerifyResponse { problem: "no configuration was applied yet".to_owned(), ..Default::default() };
     };
@@ -92,7 +93,7 @@ pub(super) async fn verify(context: &Arc<AdminContext>) -> pb::VerifyResponse {
         problems.push(error.to_string());
     }
     let own_root = short_root(applied.head.roots());
-    let members = current_members(context, Ask::All).await;
+    let members = current_members(context, Ask::All { extra_time }).await;
     let followers = context.followers.snapshot();
     let mut peers: Vec<pb::PeerDigest> = members
         .nodes()

@@ -17,6 +17,7 @@ use meshgate_proto::admin::inspect_server::InspectServer;
 use meshgate_proto::admin::nodes_server::NodesServer;
 use meshgate_proto::admin::objects_server::ObjectsServer;
 use meshgate_proto::admin::plaintext_server::PlaintextServer;
+use meshgate_proto::admin::probes_server::ProbesServer;
 use meshgate_proto::admin::resources_server::ResourcesServer;
 use meshgate_proto::admin::traffic_details_server::TrafficDetailsServer;
 use meshgate_proto::admin::traffic_server::TrafficServer;
@@ -74,6 +75,7 @@ impl AdminApi {
         let service = Arc::new(InspectService::new(inspector, socket.clone()));
         let nodes = NodesServer::from_arc(Arc::clone(&service)).max_encoding_message_size(MAX_MESSAGE);
         let plaintext = PlaintextServer::from_arc(Arc::clone(&service)).max_encoding_message_size(MAX_MESSAGE);
+        let probes = ProbesServer::from_arc(Arc::clone(&service));
         let inspect = InspectServer::from_arc(service).max_encoding_message_size(MAX_MESSAGE);
         let (traffic, calls) = traffic::service(Arc::clone(&context), traffic, peers_up);
 
@@ -83,12 +85,14 @@ impl AdminApi {
             .add_service(inspect.clone())
             .add_service(nodes.clone())
             .add_service(plaintext.clone())
+            .add_service(probes.clone())
             .add_service(traffic::refused())
             .serve_with_incoming_shutdown(futures_util::stream::unfold((), accept), drain.reached(Phase::Cut));
         let on_socket = router(&context, &table_findings)
             .add_service(inspect)
             .add_service(nodes)
             .add_service(plaintext)
+            .add_service(probes)
             .add_service(TrafficServer::from_arc(Arc::clone(&traffic)))
             .add_service(TrafficDetailsServer::from_arc(traffic))
             .add_service(ResourcesServer::new(ResourcesService(Arc::clone(&context))))
@@ -184,8 +188,8 @@ impl Admin for Service {
         Ok(Response::new(pb::ListPeersResponse { peers: peers::list(&self.context, &members) }))
     }
 
-    async fn verify(&self, _: Request<pb::VerifyRequest>) -> Result<Response<pb::VerifyResponse>, Status> {
-        Ok(Response::new(peers::verify(&self.context).await))
+    async fn verify(&self, request: Request<pb::VerifyRequest>) -> Result<Response<pb::VerifyResponse>, Status> {
+        Ok(Response::new(peers::verify(&self.context, super::fan_out::extra_time(&request)).await))
     }
 
     async fn get_leader(&self, _: Request<pb::GetLeaderRequest>) -> Result<Response<pb::GetLeaderResponse>, Status> {

@@ -323,7 +323,11 @@ impl DataPlaneInfo for DataPath {
     }
 
     fn node_status(&self) -> pb::NodeStatus {
-        pod_report::node_status(&self.proxy.pods)
+        let mut status = pod_report::node_status(&self.proxy.pods);
+        let inbound = self.tunnel.metrics().inbound_connections();
+        status.inbound_connections = inbound.open as u64;
+        status.inbound_connection_limit = inbound.limit as u64;
+        status
     }
 
     fn probe_tunnel<'a>(&'a self, node: &'a NodeName) -> BoxFuture<'a, Option<pb::TunnelProbe>> {

@@ -43,7 +43,7 @@ use crate::admin::heads::HeadReporter;
 use crate::admin::http::Health;
 use crate::admin::inspect::{Inspector, NodeReporter, NodeState};
 use crate::admin::leader::NeverLeads;
-use crate::admin::metrics::StateCollector;
+use crate::admin::metrics::{StateCollector, full_metrics_max_nodes};
 use crate::admin::service::AdminApi;
 use crate::admin::socket::AdminSocket;
 use crate::admin::traffic::LocalTraffic;
@@ -135,6 +135,7 @@ pub(super) async fn build(
         sender: crate::admin::sender(config)?,
     };
     let admin = base.admin_api(context, tasks);
+    base.watch_capacity(Arc::clone(&admin.context), tunnel.metrics().clone(), tasks);
     mesh.forward.set(forward_handler(&admin, base.ca(), mesh.replica.table, data.ambient));
     takeover.start(tasks, Arc::clone(&readiness), drain.clone());
     let health = Health { telemetry: base.telemetry, readiness };
@@ -204,7 +205,9 @@ impl<'a> Base<'a> {
         let (identity, workloads) = (self.member.identity.clone(), self.workloads.clone());
         let state = NodeState::new(Arc::clone(&context), self.config, identity, workloads);
         tasks.spawn_ok("mesh state", Arc::clone(&state).run(self.handover.clone(), self.drain.clone()));
-        self.telemetry.register(|registry| registry.register_collector(Box::new(StateCollector(Arc::clone(&state)))));
+        let max_nodes = full_metrics_max_nodes(self.config, self.options.full_metrics_max_nodes);
+        let collector = StateCollector { state: Arc::clone(&state), full_metrics_max_nodes: max_nodes };
+        self.telemetry.register(|registry| registry.register_collector(Box::new(collector)));
         AdminApi {
             context,
             inspector: Inspector::new(state, self.config.clone(), self.telemetry.clone()),
@@ -310,6 +313,7 @@ impl<'a> Base<'a> {
             reset_secret: self.member.reset_secret,
         };
         let bound = Tunnel::bind_shared(config, self.handover.clone())?;
+        bound.0.metrics().limit_peer_series(full_metrics_max_nodes(self.config, self.options.full_metrics_max_nodes));
         self.telemetry.register(|registry| bound.0.metrics().register(registry));
         Ok(bound)
     }

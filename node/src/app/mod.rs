@@ -5,6 +5,7 @@ mod adapters;
 mod affinity_file;
 mod build;
 mod candidate;
+mod capacity;
 mod data_plane;
 mod discovery;
 mod enrollment;
@@ -79,6 +80,9 @@ pub struct RunOptions {
     pub watch_namespaces: Option<std::collections::BTreeSet<String>>,
     /// A further key of the startup taint.
     pub startup_taint_key: Option<String>,
+    /// The most gateways with which there are metrics about every other peer. `None` is 100 on a cluster, and no limit
+    /// in directory mode.
+    pub full_metrics_max_nodes: Option<u32>,
 }
 
 /// Runs a peer until SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.

@@ -7,6 +7,8 @@ use std::path::Path;
 use base64::Engine as _;
 use meshgate_proto::admin as pb;
 use meshgate_proto::admin::inspect_client::InspectClient;
+use meshgate_proto::admin::nodes_client::NodesClient;
+use meshgate_proto::admin::probes_client::ProbesClient;
 use meshgate_testkit::cpu::reserve_cores;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_time_ymd};
 use tonic::transport::Channel;
@@ -107,6 +109,8 @@ fn any_peer_describes_the_whole_mesh() {
     check_endpoints(&mesh, &web, pod);
     check_certificates(&mesh);
     check_tunnels(&mesh);
+    check_probes(&mesh);
+    check_capacity(&mesh);
     check_diagnostics(&mesh);
 
     mesh.await_metric(92, "meshgate_leader_known{leader=\"n91\"}", Some(1));
@@ -232,6 +236,38 @@ fn check_tunnels(mesh: &Mesh) {
     let tunnels = mesh.until(91, list, |response| response.missing.is_empty()).tunnels;
     let tunnels = Vec::from_iter(tunnels.iter().map(|it| [&it.from, &it.to, &it.tunnel.as_ref().unwrap().transport]));
     assert_eq!(tunnels, [["n92", "n93", "quic"], ["n93", "n92", "quic"]]);
+}
+
+fn check_probes(mesh: &Mesh) {
+    mesh.runtime.block_on(async {
+        let mut client = ProbesClient::new(Channel::from_static("http://127.91.0.1:15000").connect().await.unwrap());
+        let mut request = pb::SampleTunnelsRequest::default();
+        request.node = "n93".to_owned();
+        assert_eq!(client.sample_tunnels(request.clone()).await.unwrap_err().message(), "targets: must be at least 1");
+        request.targets = 8;
+        let probes = client.sample_tunnels(request).await.unwrap().into_inner().probes;
+        assert_eq!(Vec::from_iter(probes.iter().map(|it| [&it.from, &it.to, &it.problem])), [["n93", "n92", ""]]);
+
+        let mut request = pb::ReadClockRequest::default();
+        request.node = "n93".to_owned();
+        let now_ms = || i64::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_millis()).unwrap();
+        let before = now_ms();
+        let clock = client.read_clock(request).await.unwrap().into_inner();
+        assert!((before..=now_ms()).contains(&clock.now_ms), "{clock:?}");
+    });
+}
+
+fn check_capacity(mesh: &Mesh) {
+    mesh.await_metric(91, "meshgate_capacity_used{resource=\"members\"}", Some(3));
+    let limit = mesh.metric(91, "meshgate_capacity_limit{resource=\"members\"}");
+    assert_eq!(limit, Some(meshgate_replica::gossip::MAX_MEMBERS as i64));
+    assert_eq!(mesh.metric(92, "meshgate_capacity_used{resource=\"members\"}"), None);
+    assert!(mesh.metric(92, "meshgate_capacity_used{resource=\"tunnel_connections\"}") > Some(0));
+    let nodes = mesh.runtime.block_on(async {
+        let mut client = NodesClient::new(Channel::from_static("http://127.91.0.1:15000").connect().await.unwrap());
+        client.list_nodes(pb::ListNodesRequest::default()).await.unwrap().into_inner().nodes
+    });
+    assert!((1..nodes[0].inbound_connection_limit).contains(&nodes[0].inbound_connections), "{nodes:?}");
 }
 
 fn check_diagnostics(mesh: &Mesh) {

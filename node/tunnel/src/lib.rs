@@ -55,7 +55,7 @@ pub use host::{
     parse_whole,
 };
 pub use meshgate_http::InvalidResponse;
-pub use metrics::TunnelMetrics;
+pub use metrics::{InboundConnections, TunnelMetrics};
 pub use probe::{PROBE_TIMEOUT, TunnelProbe};
 pub use protocol::header::{ClientConnection, StreamHeader, StreamPrincipal, StreamRefusal, UpstreamTlsTarget};
 pub use runner::TunnelRunner;

@@ -1,8 +1,8 @@
 //! The checks that ask the peers, and how results are printed.
 
-use meshgate_proto::admin::HeadId;
+use meshgate_proto::admin::{HeadId, TunnelProbe};
 
-use super::site::{DAY, Site, certificate};
+use super::site::{DAY, Report, Site, certificate};
 use crate::fake;
 use crate::not_in_effect::error;
 
@@ -82,6 +82,8 @@ fn a_clock_is_compared_with_the_other_nodes() {
     let report = site.doctor();
     assert_eq!(report.problems(), ["clocks failed"]);
     assert_eq!(report.details("clocks"), ["node-b is 3h behind the other nodes"]);
+    site.has_probes = false;
+    assert_eq!(site.doctor().details("clocks"), ["node-b is 3h behind the other nodes"]);
 
     site.inspected().skew = super::site::NODES.map(|node| (node, 3 * 3600 + 1800)).into();
     let report = site.doctor();
@@ -113,10 +115,86 @@ fn errors_and_unbound_listeners_stay_text() {
     assert!(!text.contains(['\x1b', '\u{202e}']) && !text.contains("\n  ok       forged"), "{text}");
 }
 
+fn site_of(nodes: usize) -> Site {
+    let others = (3..nodes).map(|number| format!("node-{number}"));
+    Site::with_nodes(super::site::NODES.map(str::to_owned).into_iter().chain(others).collect())
+}
+
+#[test]
+fn a_mesh_of_5000_nodes_is_sampled_and_the_summary_says_so() {
+    let mut site = site_of(5000);
+    site.inspected().path = |probe| {
+        if probe.to == "node-4999" {
+            probe.problem = "timed out".into();
+        }
+    };
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["tunnels failed"]);
+    assert_eq!(
+        report.check("tunnels")["summary"],
+        "no data arrives on 8 of 40000 probed paths; this is a sample of 8 paths from each node, and --all-paths probes all"
+    );
+}
+
+#[test]
+fn all_paths_of_a_large_mesh_are_probed_only_on_request() {
+    let mut site = site_of(101);
+    let summary = |report: Report| report.check("tunnels")["summary"].as_str().unwrap().to_owned();
+    assert!(summary(site.doctor()).contains("on each probed path between nodes (808); this is a sample"));
+    site.has_probes = false;
+    assert_eq!(site.doctor().problems(), ["tunnels skipped"]);
+    assert!(summary(site.run("doctor --all-paths -o json").into()).ends_with("on each path between nodes (10100)"));
+}
+
+#[test]
+fn a_probe_for_which_there_was_no_time_is_neither_good_nor_failed() {
+    let no_time_for_b = |probe: &mut TunnelProbe| {
+        if probe.to == "node-b" {
+            // The text of every release.
+            probe.problem = "not probed, because other probes used up the time".into();
+        }
+    };
+    let mut site = Site::new();
+    site.inspected().path = no_time_for_b;
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["tunnels warning"]);
+    assert_eq!(report.details("tunnels"), ["node-a did not probe 1 path", "node-c did not probe 1 path"]);
+
+    let mut site = site_of(101);
+    site.inspected().path = no_time_for_b;
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["tunnels warning"]);
+    assert_eq!(report.details("tunnels").last(), Some(&"no node probed node-b"));
+}
+
+#[test]
+fn a_limit_is_a_warning_when_it_is_near_and_a_failure_when_it_is_reached() {
+    for (code, status) in [("MG0513", "findings warning"), ("MG0514", "findings failed")] {
+        let mut site = Site::new();
+        let mut finding = fake::mesh::findings().findings.remove(0);
+        finding.code = code.into();
+        finding.severity = "warning".into();
+        site.admin.findings.findings = vec![finding];
+        assert_eq!(site.doctor().problems(), [status]);
+    }
+    let mut site = Site::new();
+    site.inspected().node = |node| {
+        node.inbound_connection_limit = 1000;
+        node.inbound_connections = match node.node.as_str() {
+            "node-a" => 799,
+            "node-b" => 800,
+            _ => 1000,
+        };
+    };
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["tunnels failed"]);
+    let expected = ["node-c has 1000 of 1000 inbound connections", "node-b has 800 of 1000 inbound connections"];
+    assert_eq!(report.details("tunnels"), expected);
+}
+
 #[test]
 fn the_paths_of_a_hundred_nodes_take_a_few_lines() {
-    let others = (3..100).map(|number| format!("node-{number}"));
-    let mut site = Site::with_nodes(super::site::NODES.map(str::to_owned).into_iter().chain(others).collect());
+    let mut site = site_of(100);
     site.inspected().path = |probe| match (probe.from.as_str(), probe.to.as_str()) {
         (_, "node-7") => (probe.problem, probe.transport) = ("timed out".into(), "none".into()),
         ("node-a", "node-b") => probe.packet_bytes = 1372,

@@ -9,6 +9,7 @@ use meshgate_core::intent::ObjectKind;
 use meshgate_proto::admin::admin_server::AdminServer;
 use meshgate_proto::admin::inspect_server::{Inspect, InspectServer};
 use meshgate_proto::admin::nodes_server::{Nodes, NodesServer};
+use meshgate_proto::admin::probes_server::{Probes, ProbesServer};
 use meshgate_proto::admin::*;
 use serde_json::{Value, json};
 use tokio_stream::wrappers::TcpListenerStream;
@@ -39,6 +40,21 @@ pub struct Inspected {
 }
 
 impl Inspected {
+    fn probe<'a>(&self, from: &str, targets: impl Iterator<Item = &'a String>) -> Reply<ProbeTunnelsResponse> {
+        let probe = |to: &String| {
+            let (from, to, transport) = (from.to_owned(), to.clone(), "quic".to_owned());
+            let mut probe =
+                TunnelProbe { from, to, transport, packet_bytes: 1472, full_bytes: 1472, ..Default::default() };
+            (self.path)(&mut probe);
+            probe
+        };
+        Ok(Response::new(ProbeTunnelsResponse { probes: targets.map(probe).collect(), missing: self.missing(from) }))
+    }
+
+    fn now_ms(&self, node: &str) -> i64 {
+        Timestamp::now().as_millisecond() + 1000 * self.skew.get(node).unwrap_or(&0)
+    }
+
     fn missing(&self, node: &str) -> Vec<MissingNode> {
         let older = self.older.iter().filter(|older| **older == node);
         older.map(|_| MissingNode { node: node.into(), problem: "runs an older version".into() }).collect()
@@ -56,6 +72,21 @@ impl Nodes for Inspected {
             (self.node)(&mut status);
             response.nodes.push(status);
         }
+        Ok(Response::new(response))
+    }
+}
+
+#[tonic::async_trait]
+impl Probes for Inspected {
+    async fn sample_tunnels(&self, request: Request<SampleTunnelsRequest>) -> Reply<ProbeTunnelsResponse> {
+        let SampleTunnelsRequest { node, targets, .. } = request.into_inner();
+        self.probe(&node, self.nodes.iter().cycle().skip_while(|to| **to != node).skip(1).take(targets as usize))
+    }
+
+    async fn read_clock(&self, request: Request<ReadClockRequest>) -> Reply<ReadClockResponse> {
+        let mut response = ReadClockResponse::default();
+        response.now_ms = self.now_ms(&request.get_ref().node);
+        response.missing = self.missing(&request.get_ref().node);
         Ok(Response::new(response))
     }
 }
@@ -85,21 +116,13 @@ impl Inspect for Inspected {
 
     async fn probe_tunnels(&self, request: Request<ProbeTunnelsRequest>) -> Reply<ProbeTunnelsResponse> {
         let from = request.into_inner().node;
-        let probe = |to: &String| {
-            let (from, to, transport) = (from.clone(), to.clone(), "quic".to_owned());
-            let mut probe =
-                TunnelProbe { from, to, transport, packet_bytes: 1472, full_bytes: 1472, ..Default::default() };
-            (self.path)(&mut probe);
-            probe
-        };
-        let probes = self.nodes.iter().filter(|to| **to != from).map(probe).collect();
-        Ok(Response::new(ProbeTunnelsResponse { probes, missing: self.missing(&from) }))
+        self.probe(&from, self.nodes.iter().filter(|to| **to != from))
     }
 
     async fn get_diagnostics(&self, request: Request<GetDiagnosticsRequest>) -> Reply<GetDiagnosticsResponse> {
         let node = request.into_inner().node;
         Ok(Response::new(GetDiagnosticsResponse {
-            now_ms: Timestamp::now().as_millisecond() + 1000 * self.skew.get(node.as_str()).unwrap_or(&0),
+            now_ms: self.now_ms(&node),
             metrics: "meshgate_leader 0\n".into(),
             configuration: self.configuration.clone(),
             missing: self.missing(&node),
@@ -192,6 +215,8 @@ pub struct Site {
     pub admin: Fake,
     /// `None` for a peer of the first release.
     pub inspected: Option<Inspected>,
+    /// False for a peer of 0.2.0 or 0.3.0.
+    pub has_probes: bool,
     /// By the first word of the resource that kubectl is asked for.
     pub objects: BTreeMap<&'static str, Vec<Value>>,
     folder: tempfile::TempDir,
@@ -225,7 +250,13 @@ impl Site {
             older: Vec::new(),
             configuration: "threads: 2\n".into(),
         };
-        let site = Self { admin, inspected: Some(inspected), objects: objects(), folder: tempfile::tempdir().unwrap() };
+        let site = Self {
+            admin,
+            inspected: Some(inspected),
+            has_probes: true,
+            objects: objects(),
+            folder: tempfile::tempdir().unwrap(),
+        };
         site.write("node-names", "node/node-a\nnode/node-b\nnode/node-c\n");
         site.write("log", "INFO meshgate: started\n");
         site
@@ -260,6 +291,7 @@ impl Site {
         let server = tonic::transport::Server::builder()
             .add_service(AdminServer::new(self.admin.clone()))
             .add_optional_service(self.inspected.clone().map(NodesServer::new))
+            .add_optional_service(self.inspected.clone().filter(|_| self.has_probes).map(ProbesServer::new))
             .add_optional_service(self.inspected.clone().map(InspectServer::new));
         runtime.spawn(server.serve_with_incoming(TcpListenerStream::new(listener)));
         self.write("address", &address);

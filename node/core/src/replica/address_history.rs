@@ -3,10 +3,11 @@
 //! A strict pod sends plain text to an address in a node's range only while its gateway's table has an unenrolled pod
 //! there. So a gateway that lacks a new pod is harmless, if none of the versions that it may hold has such a pod.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use crate::collections::HashMap;
 use crate::resource::AddressPlan;
 use crate::sanitize::Cidr;
 use crate::snapshot::{SnapshotId, Workload};

@@ -108,6 +108,11 @@ impl Followers {
         usize::try_from(self.connected.get()).unwrap_or_default()
     }
 
+    /// The most followers that a peer keeps track of.
+    pub fn max_len(&self) -> usize {
+        MAX_FOLLOWERS
+    }
+
     /// Whether a node has acknowledged this head or a later one.
     pub fn has_applied(&self, node: &NodeName, head: SnapshotId) -> bool {
         self.map.borrow().get(node).is_some_and(|follower| follower.ack.applied >= head)

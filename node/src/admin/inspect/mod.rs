@@ -1,4 +1,4 @@
-//! The admin API's `Inspect`, `Nodes` and `Plaintext` services, and each peer's reports on its own node for them.
+//! The admin API's `Inspect`, `Nodes`, `Plaintext` and `Probes` services, and each peer's reports on its own node for them.
 //!
 //! A module for each call has both sides: `report` runs on every node, and the called peer merges the results.
 
@@ -8,10 +8,12 @@ mod endpoints;
 mod gateways;
 mod nodes;
 mod plaintext;
+mod probes;
 mod state;
 mod tunnels;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
@@ -22,7 +24,7 @@ use meshgate_replica::replicate::{ForwardError, ForwardHandler};
 use prost::Message;
 use tonic::{Request, Response, Status};
 
-use super::fan_out::{FanOut, LEADER_TIMEOUT, ask_leader};
+use super::fan_out::{FanOut, LEADER_TIMEOUT, ask_leader, extra_time};
 use super::objects;
 use super::socket::AdminSocket;
 
@@ -31,12 +33,14 @@ pub(crate) use state::{Inspector, NodeState};
 /// The names of forwarded calls. Older peers have none of them.
 const NODE_CALLERS: &str = "node_callers";
 const NODE_CERTIFICATES: &str = "node_certificates";
+const NODE_CLOCK: &str = "node_clock";
 const NODE_DIAGNOSTICS: &str = "node_diagnostics";
 const NODE_LOADS: &str = "node_loads";
 const NODE_SOCKETS: &str = "node_sockets";
 const NODE_STATUS: &str = "node_status";
 const NODE_TUNNELS: &str = "node_tunnels";
 const PROBE_TUNNELS: &str = "probe_tunnels";
+const SAMPLE_TUNNELS: &str = "sample_tunnels";
 const EDITS: &str = "edits";
 
 /// Responds to the forwarded calls of this service, and passes other calls on.
@@ -55,12 +59,17 @@ impl ForwardHandler for NodeReporter {
             objects::POLICIES => Box::pin(objects::respond(context(), body, objects::policies)),
             NODE_CALLERS => Box::pin(report(inspector, body, plaintext::report)),
             NODE_CERTIFICATES => Box::pin(report(inspector, body, certificates::report)),
+            NODE_CLOCK => Box::pin(std::future::ready(Ok(encode(&probes::clock())))),
             NODE_DIAGNOSTICS => Box::pin(report(inspector, body, diagnostics::report)),
             NODE_LOADS => Box::pin(report(inspector, body, endpoints::report)),
             NODE_SOCKETS => Box::pin(report(inspector, body, gateways::report)),
             NODE_STATUS => Box::pin(report(inspector, body, nodes::report)),
             NODE_TUNNELS => Box::pin(report(inspector, body, tunnels::report)),
-            PROBE_TUNNELS => Box::pin(async move { Ok(encode(&tunnels::probe_all(&inspector).await)) }),
+            PROBE_TUNNELS => Box::pin(async move { Ok(encode(&probes::send(&inspector, usize::MAX).await)) }),
+            SAMPLE_TUNNELS => Box::pin(async move {
+                let targets = u32::decode(body).map_err(|error| ForwardError::Invalid(error.to_string()))?;
+                Ok(encode(&probes::send(&inspector, targets as usize).await))
+            }),
             EDITS => {
                 let not_leading = || ForwardError::Unavailable("this peer is not the leader".to_owned());
                 Box::pin(std::future::ready(inspector.state.edits().as_ref().map(encode).ok_or_else(not_leading)))
@@ -90,6 +99,7 @@ fn encode(message: &impl Message) -> Bytes {
 }
 
 /// The admin API's `Inspect` service.
+#[derive(Clone)]
 pub(super) struct InspectService {
     state: Arc<NodeState>,
     fan_out: FanOut,
@@ -101,7 +111,14 @@ impl InspectService {
         let state = Arc::clone(&inspector.state);
         let local = Arc::new(NodeReporter { inspector, others: Arc::new(super::leader::NeverLeads) });
         let (context, peers_up) = (Arc::clone(&state.context), Some(state.peers_up.subscribe()));
-        InspectService { fan_out: FanOut { context, local, peers_up }, state, socket }
+        InspectService { fan_out: FanOut { context, local, peers_up, extra_time: Duration::ZERO }, state, socket }
+    }
+
+    /// A copy that asks the other nodes for as long as the request's deadline allows.
+    fn for_request<T>(&self, request: &Request<T>) -> Self {
+        let mut copy = self.clone();
+        copy.fan_out.extra_time = extra_time(request);
+        copy
     }
 
     /// The node that a request names, which is this one by default.
@@ -115,19 +132,22 @@ type Reply<T> = Result<Response<T>, Status>;
 #[tonic::async_trait]
 impl Inspect for InspectService {
     async fn list_gateways(&self, request: Request<pb::ListGatewaysRequest>) -> Reply<pb::ListGatewaysResponse> {
-        gateways::list(self, request.into_inner()).await.map(Response::new)
+        gateways::list(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn list_endpoints(&self, request: Request<pb::ListEndpointsRequest>) -> Reply<pb::ListEndpointsResponse> {
-        endpoints::list(self, request.into_inner()).await.map(Response::new)
+        endpoints::list(&self.for_request(&request), request.into_inner()).await.map(Response::new)
     }
 
-    async fn list_certificates(&self, _: Request<pb::ListCertificatesRequest>) -> Reply<pb::ListCertificatesResponse> {
-        Ok(Response::new(certificates::list(self).await))
+    async fn list_certificates(
+        &self,
+        request: Request<pb::ListCertificatesRequest>,
+    ) -> Reply<pb::ListCertificatesResponse> {
+        Ok(Response::new(certificates::list(&self.for_request(&request)).await))
     }
 
-    async fn list_tunnels(&self, _: Request<pb::ListTunnelsRequest>) -> Reply<pb::ListTunnelsResponse> {
-        Ok(Response::new(tunnels::list(self).await))
+    async fn list_tunnels(&self, request: Request<pb::ListTunnelsRequest>) -> Reply<pb::ListTunnelsResponse> {
+        Ok(Response::new(tunnels::list(&self.for_request(&request)).await))
     }
 
     async fn list_edits(&self, _: Request<pb::ListEditsRequest>) -> Reply<pb::ListEditsResponse> {
@@ -138,7 +158,7 @@ impl Inspect for InspectService {
     }
 
     async fn probe_tunnels(&self, request: Request<pb::ProbeTunnelsRequest>) -> Reply<pb::ProbeTunnelsResponse> {
-        Ok(Response::new(tunnels::probe_from(self, &self.node(&request.get_ref().node)).await))
+        Ok(Response::new(probes::request(self, &self.node(&request.get_ref().node), PROBE_TUNNELS, Bytes::new()).await))
     }
 
     async fn get_diagnostics(&self, request: Request<pb::GetDiagnosticsRequest>) -> Reply<pb::GetDiagnosticsResponse> {

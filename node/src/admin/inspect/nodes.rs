@@ -19,9 +19,10 @@ pub(super) fn report(inspector: &Inspector, (): &()) -> pb::NodeStatus {
 
 #[tonic::async_trait]
 impl Nodes for InspectService {
-    async fn list_nodes(&self, _: Request<pb::ListNodesRequest>) -> Reply<pb::ListNodesResponse> {
+    async fn list_nodes(&self, request: Request<pb::ListNodesRequest>) -> Reply<pb::ListNodesResponse> {
         let (mut response, mut budget) = (pb::ListNodesResponse::default(), Budget(MAX_RESPONSE_BYTES));
-        let mut reports = self.fan_out.ask_each::<pb::NodeStatus>(self.state.gateways(), NODE_STATUS, Bytes::new());
+        let fan_out = self.for_request(&request).fan_out;
+        let mut reports = fan_out.ask_each::<pb::NodeStatus>(self.state.gateways(), NODE_STATUS, Bytes::new());
         while let Some((node, report)) = reports.next().await {
             match report.and_then(|status| if budget.take([&status]) { Ok(status) } else { Err(NodeError::TooLarge) }) {
                 Ok(mut status) => {

@@ -12,7 +12,7 @@ use meshgate_proto::admin as pb;
 use meshgate_proto::observe::{DetailedWatchRequest, DetailedWatchResponse};
 use meshgate_replica::gossip::Member;
 use meshgate_replica::replicate::{DetailedWatchStream, TrafficSource};
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 
@@ -28,6 +28,9 @@ pub(super) const STALL_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long to wait before asking a peer of an older version again.
 const OLDER_RETRY: Duration = Duration::from_secs(10);
 
+/// The most watches that wait for their first response. Each needs a TLS handshake.
+const MAX_OPENING: usize = 128;
+
 /// A response, or the problem that ended the watch.
 type Update = Result<DetailedWatchResponse, NodeError>;
 
@@ -39,6 +42,7 @@ pub(super) struct Peers {
     peers_up: watch::Receiver<PeersUp>,
     request: DetailedWatchRequest,
     only: Option<NodeName>,
+    opening: Arc<Semaphore>,
     nodes: BTreeMap<NodeName, Peer>,
     updates: SelectAll<BoxStream<'static, (NodeName, Update)>>,
 }
@@ -61,7 +65,8 @@ impl Peers {
         request: DetailedWatchRequest,
         only: Option<NodeName>,
     ) -> Self {
-        Peers { local, context, peers_up, request, only, nodes: BTreeMap::new(), updates: SelectAll::new() }
+        let opening = Arc::new(Semaphore::new(MAX_OPENING));
+        Peers { local, context, peers_up, request, only, opening, nodes: BTreeMap::new(), updates: SelectAll::new() }
     }
 
     /// Asks new members, retries missing ones and forgets those that have left or were deleted.
@@ -98,7 +103,8 @@ impl Peers {
             }
             peer.retry_at = None;
             let (node, responses) = (node.clone(), self.open(node, member.facts.sync));
-            self.updates.push(updates(responses).map(move |update| (node.clone(), update)).boxed());
+            self.updates
+                .push(updates(responses, Arc::clone(&self.opening)).map(move |update| (node.clone(), update)).boxed());
         }
         if only.is_none() && self.nodes.values().any(|peer| peer.retry_at.is_some()) {
             let deleted = DeletedNodes::of(&self.context);
@@ -141,12 +147,18 @@ impl Peers {
     }
 }
 
-/// Passes on a peer's responses. The last item is always the problem that ended them.
-fn updates(responses: DetailedWatchStream) -> impl Stream<Item = Update> + Send + 'static {
-    stream::unfold(Some(responses), |responses: Option<DetailedWatchStream>| async move {
-        let mut responses = responses?;
+/// Passes on a peer's responses. The last item is always the problem that ended them. It holds a permit of `opening`
+/// until the first item, and the peer's time runs only from when it has that permit.
+fn updates(responses: DetailedWatchStream, opening: Arc<Semaphore>) -> impl Stream<Item = Update> + Send + 'static {
+    let start = Some((responses, Some(opening)));
+    stream::unfold(start, |state: Option<(DetailedWatchStream, Option<Arc<Semaphore>>)>| async move {
+        let (mut responses, opening) = state?;
+        let _permit = match opening {
+            Some(opening) => opening.acquire_owned().await.ok(),
+            None => None,
+        };
         let problem = match timeout(STALL_TIMEOUT, responses.next()).await {
-            Ok(Some(Ok(response))) => return Some((Ok(response), Some(responses))),
+            Ok(Some(Ok(response))) => return Some((Ok(response), Some((responses, None)))),
             Ok(Some(Err(status))) => problem_of(&status),
             Ok(None) => NodeError::Failed("is stopping or restarting".to_owned()),
             Err(_) => NodeError::Timeout,
@@ -163,5 +175,30 @@ fn problem_of(status: &Status) -> NodeError {
         Code::InvalidArgument => NodeError::Failed("does not accept this filter".to_owned()),
         Code::OutOfRange => NodeError::TooLarge,
         _ => NodeError::Dead,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_watches_of_5000_peers_open_in_turns_and_none_times_out_while_it_waits() {
+        let opening = Arc::new(Semaphore::new(MAX_OPENING));
+        let connecting = Arc::new(AtomicUsize::new(0));
+        let watch = |_| {
+            let connecting = Arc::clone(&connecting);
+            let first = async move {
+                assert!(connecting.fetch_add(1, Relaxed) < MAX_OPENING);
+                tokio::time::sleep(STALL_TIMEOUT / 2).await;
+                connecting.fetch_sub(1, Relaxed);
+                Ok(DetailedWatchResponse::default())
+            };
+            updates(stream::once(first).boxed(), Arc::clone(&opening)).take(1).boxed()
+        };
+        let first_updates: Vec<Update> = stream::select_all((0..5000).map(watch)).collect().await;
+        assert_eq!(first_updates.iter().flatten().count(), 5000);
     }
 }

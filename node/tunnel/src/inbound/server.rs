@@ -68,13 +68,14 @@ impl ConnectionServer {
     /// Accepts and serves connections over UDP, at most `limit` at once, until the endpoint is closed.
     pub(crate) async fn accept_udp(self, endpoint: Endpoint, limit: usize) {
         let slow_handshakes = Arc::new(Semaphore::new(limit / 2));
+        let acceptor = self.streams.metrics.acceptors.add(limit);
         let mut tasks: JoinSet<()> = JoinSet::new();
         loop {
             tokio::select! {
                 incoming = endpoint.accept() => match incoming {
                     Some(incoming) if tasks.len() >= limit => incoming.ignore(),
                     Some(incoming) => {
-                        tasks.spawn(self.clone().accept(incoming, Arc::clone(&slow_handshakes)));
+                        tasks.spawn(acceptor.count(self.clone().accept(incoming, Arc::clone(&slow_handshakes))));
                     }
                     None => return,
                 },

@@ -41,6 +41,7 @@ pub(crate) async fn accept(
     workers: Arc<[mpsc::Sender<Handshake>]>,
 ) {
     let room = Arc::new(Semaphore::new(MAX_HANDSHAKES));
+    let acceptor = serving.streams.metrics.acceptors.add(MAX_CONNECTIONS);
     let mut tasks: JoinSet<()> = JoinSet::new();
     loop {
         while tasks.try_join_next().is_some() {}
@@ -53,7 +54,7 @@ pub(crate) async fn accept(
             continue;
         }
         let (dialler, serving, workers) = (dialler.clone(), serving.clone(), Arc::clone(&workers));
-        tasks.spawn(async move {
+        tasks.spawn(acceptor.count(async move {
             let accepted = timeout(CONNECT_TIMEOUT, Incoming::accept(&dialler.tls, stream, from)).await;
             match accepted.unwrap_or_else(|late| Err(late.into())) {
                 Ok(incoming) => {
@@ -63,7 +64,7 @@ pub(crate) async fn accept(
                 }
                 Err(error) => tracing::debug!(target: LOG, %from, %error, "incoming tunnel over TCP refused"),
             }
-        });
+        }));
     }
 }
 
@@ -82,11 +83,12 @@ pub(crate) async fn serve_passed(
     serving: ConnectionServer,
     limit: usize,
 ) {
+    let acceptor = serving.streams.metrics.acceptors.add(limit);
     let mut tasks: JoinSet<()> = JoinSet::new();
     while let Some(handshake) = passed.recv().await {
         while tasks.try_join_next().is_some() {}
         if tasks.len() < limit {
-            tasks.spawn(serve(handshake, Arc::clone(&config), serving.clone()));
+            tasks.spawn(acceptor.count(serve(handshake, Arc::clone(&config), serving.clone())));
         }
     }
     while tasks.join_next().await.is_some() {}
