@@ -46,6 +46,10 @@ const OWN_NAMESPACE: &[Rule] = &[
     (&["patch"], "", "services/status", "meshgate-reconciler"),
 ];
 
+/// The ConfigMaps that take older removals of Nodes once `meshgate-nodes` is full: their prefix, and their number.
+const FURTHER_NODE_RECORDS: &str = "meshgate-nodes-";
+const MAX_FURTHER_NODE_RECORDS: usize = 16;
+
 /// What only some admission plugins ask for.
 const ADMISSION: &[Rule] = &[
     (&["create"], "discovery.k8s.io", "endpointslices/restricted", ""),
@@ -151,6 +155,9 @@ fn needs(all: &[Value], definitions: &Definitions, own_namespace: &str) -> Vec<N
                 add(reconciler, namespace, status_verb(kind).as_slice(), kind.group(), &status, "");
             }
         }
+        for number in 1..=MAX_FURTHER_NODE_RECORDS {
+            add(reconciler, own_namespace, &["patch"], "", "configmaps", &format!("{FURTHER_NODE_RECORDS}{number}"));
+        }
         let ambient: &[Rule] = if is_ambient { AMBIENT } else { &[] };
         let in_served = served.iter().flat_map(|&namespace| [(namespace, SERVED_NAMESPACES), (namespace, ADMISSION)]);
         for (namespace, rules) in in_served.chain([("", EVERYWHERE), (own_namespace, OWN_NAMESPACE), ("", ambient)]) {
@@ -205,6 +212,8 @@ pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, definitions:
     let (minor, major): (Vec<&Need>, Vec<&Need>) = denied.map(|(need, _)| need).partition(|it| it.is_for_admission());
     let (bundles, major): (Vec<&Need>, Vec<&Need>) =
         major.into_iter().partition(|it| it.resource == ObjectKind::ClusterTrustBundle.plural());
+    let (records, major): (Vec<&Need>, Vec<&Need>) =
+        major.into_iter().partition(|it| it.name.starts_with(FURTHER_NODE_RECORDS));
     check
         .passes(format!("the service accounts have all {} permissions that they need", needs.len()))
         .problem(
@@ -225,6 +234,12 @@ pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, definitions:
             "the reconciler cannot read ClusterTrustBundles",
             describe(&bundles),
             "Add these permissions to the reconciler's ClusterRole before you refer to a ClusterTrustBundle.",
+        )
+        .problem(
+            Status::Warning,
+            "the reconciler cannot record thousands of removed Nodes",
+            describe(&records),
+            "Add these permissions to the reconciler's Role if your cluster replaces thousands of Nodes in four days.",
         )
 }
 
