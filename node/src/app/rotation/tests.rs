@@ -4,23 +4,41 @@ use std::fs;
 use std::time::UNIX_EPOCH;
 
 use meshgate_config::{Config, Overrides};
-use meshgate_control::ReconcileConfig;
 use meshgate_control::elect::Term;
 use meshgate_control::source::SourceConfig;
+use meshgate_control::{ReconcileConfig, ReplicaView};
 use meshgate_core::compile::Settings;
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{CaFiles, InstanceId, KeyStore, NodeIdentity};
 use meshgate_replica::gossip::Member;
 use meshgate_runtime::drain::{self, DrainControl};
 use meshgate_testkit::peer::directory_config;
+use meshgate_wire::Snapshot;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
 use super::*;
-use crate::app::adapters::LocalReplicaView;
 use crate::app::node_metadata;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const SOME_POLLS: Duration = Duration::from_secs(10);
+
+/// The replica of a leader that publishes nothing.
+struct EmptyReplica;
+
+impl ReplicaView for EmptyReplica {
+    fn held(&self) -> (SnapshotId, Snapshot) {
+        Default::default()
+    }
+
+    fn head(&self) -> SnapshotId {
+        SnapshotId::default()
+    }
+
+    fn newest(&self) -> SnapshotId {
+        SnapshotId::default()
+    }
+}
 
 /// A leader in directory mode, whose term and members the test sets. It publishes nothing.
 pub(in crate::app) struct Mesh {
@@ -44,7 +62,7 @@ impl Mesh {
             mesh_id: run.mesh_id().to_owned(),
             settings: Settings::default(),
             source: SourceConfig::Directory { path: folder.path().join("source"), last_good: run.path().join("good") },
-            replica: Arc::new(LocalReplicaView { applied: watch::channel(None).1, members: members.subscribe() }),
+            replica: Arc::new(EmptyReplica),
             signer: Arc::new(|_| anyhow::bail!("this leader has no session")),
             keys: Arc::new(KeyStore::open(&run, &"leader".into()).unwrap()),
             commits: mpsc::channel(1).0,
