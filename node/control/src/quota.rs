@@ -71,10 +71,11 @@ pub struct QuotaLimits {
 }
 
 impl QuotaLimits {
-    /// The limits of every mesh.
-    pub fn for_new_resources() -> Self {
-        let Size { resources, bytes } = MESH.limit(QuotaClass::New);
-        let namespace = MESH.share().limit(QuotaClass::New);
+    /// The limits of the mesh that has published this snapshot. Peers of 0.3.0 or earlier lower them.
+    pub fn for_new_resources(published: &Snapshot, has_released_peers: bool) -> Self {
+        let mesh = capacity(published, MESH.resources, &|| has_released_peers);
+        let Size { resources, bytes } = mesh.limit(QuotaClass::New);
+        let namespace = mesh.share().limit(QuotaClass::New);
         QuotaLimits { resources, bytes, namespace_resources: namespace.resources, namespace_bytes: namespace.bytes }
     }
 }

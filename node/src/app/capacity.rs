@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use meshgate_control::{LeaderHandle, QuotaLimits};
 use meshgate_core::intent::Severity;
+use meshgate_core::snapshot::feature;
 use meshgate_identity::KeyStore;
 use meshgate_replica::gossip::{MAX_MEMBERS, Members};
 use meshgate_runtime::drain::{Drain, Phase};
@@ -101,13 +102,14 @@ impl Meter {
 
     fn measure(&self) -> Vec<Usage> {
         let AdminContext { members, followers, applied, .. } = &*self.context;
+        let members = Arc::clone(&members.borrow());
         let mut usages = vec![
-            of_members(&members.borrow()),
+            of_members(&members),
             Usage::new("followers", "followers of the leader", followers.connected(), followers.max_len()),
             Usage::new("private_keys", "private keys", self.keys.len(), self.keys.max_len()),
         ];
         let applied = applied.borrow().clone();
-        usages.extend(applied.iter().flat_map(|applied| of_snapshot(&applied.snapshot)));
+        usages.extend(applied.iter().flat_map(|applied| of_snapshot(&applied.snapshot, &members)));
         usages.extend(self.has_own_cgroup.then(|| MemoryWatch::new(None)).flatten().map(|memory| Usage {
             resource: "leader_memory_bytes",
             subject: "bytes of the leader's memory".to_owned(),
@@ -124,7 +126,7 @@ fn of_members(members: &Members) -> Usage {
 }
 
 /// The quotas of the mesh, and of the namespaces that are closest to theirs.
-fn of_snapshot(snapshot: &Snapshot) -> [Usage; 4] {
+fn of_snapshot(snapshot: &Snapshot, members: &Members) -> [Usage; 4] {
     let mut resources: HashMap<&str, usize> = HashMap::new();
     let mut bytes: HashMap<&str, usize> = HashMap::new();
     for (key, leaf) in snapshot.iter().filter(|(key, _)| !key.namespace.is_empty()) {
@@ -135,7 +137,10 @@ fn of_snapshot(snapshot: &Snapshot) -> [Usage; 4] {
         let (namespace, used) = used.into_iter().max_by_key(|&(namespace, used)| (used, namespace)).unwrap_or_default();
         Usage::new(resource, format!("{unit} in namespace {namespace}"), used, limit)
     };
-    let limits = QuotaLimits::for_new_resources();
+    // A dead gateway may return, so it counts as it does for the quota itself.
+    let mut peers = members.alive().chain(members.nodes().filter(|member| member.facts.roles.gateway));
+    let has_released_peers = peers.any(|member| !members.supports(member, feature::EDGE_CONDITIONS));
+    let limits = QuotaLimits::for_new_resources(snapshot, has_released_peers);
     [
         Usage::new("resources", "resources", snapshot.len(), limits.resources),
         Usage::new("resource_bytes", "bytes of resources", snapshot.bytes(), limits.bytes),
@@ -203,6 +208,13 @@ mod tests {
         assert_eq!(findings(MAX_MEMBERS / 4 * 3), [None, None]);
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn a_released_peer_lowers_the_limit_on_resources() {
+        let limit = |members| of_snapshot(&Snapshot::default(), &Members::of(members))[0].limit;
+        assert_eq!(limit(vec![Mesh::new().member("released")]), 187_500);
+        assert!(limit(Vec::new()) > 187_500);
+    }
+
     #[test]
     fn the_namespace_that_is_closest_to_each_quota_is_named() {
         let route = |namespace: &str, name: &str, bytes: usize| LeafChange {
@@ -211,7 +223,7 @@ mod tests {
         };
         let mut routes = vec![route("many", "a", 1), route("many", "b", 1), route("large", "a", 1000)];
         routes.extend(["a", "b", "c"].map(|name| route("", name, 2000)));
-        let [all, _, resources, bytes] = of_snapshot(&Snapshot::from_changes(&routes));
+        let [all, _, resources, bytes] = of_snapshot(&Snapshot::from_changes(&routes), &Members::default());
         assert_eq!(all.used, 6);
         assert_eq!((&*resources.subject, resources.used), ("resources in namespace many", 2));
         assert_eq!((&*bytes.subject, bytes.used), ("bytes of resources in namespace large", routes[2].bytes() as u64));
