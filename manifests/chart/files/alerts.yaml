@@ -12,7 +12,7 @@ groups:
       )
 
   # 0 if no other peer sees the node alive. Peers forget a dead node after some minutes, so the 0 is kept for as long as
-  # the node is a scrape target.
+  # the node is a scrape target. In a large mesh, only a few peers have a series about a node, which is enough for this.
   - record: meshgate:peer:up
     expr: |
       max by (node) (label_replace(meshgate_peer_up, "node", "$1", "peer", "(.+)"))
@@ -113,6 +113,28 @@ groups:
       description: The configuration has {{ $value }} error(s) with the code {{ $labels.code }}. Run `meshctl analyze`.
       runbook_url: docs/guides/troubleshooting.md#meshgateconfigerrors
 
+  - record: meshgate:capacity_used:ratio
+    expr: max by (resource) (meshgate_capacity_used / meshgate_capacity_limit)
+
+  # The findings MG0513 and MG0514 have the same thresholds.
+  - alert: MeshgateLimitNear
+    expr: meshgate:capacity_used:ratio >= 0.8 < 0.98
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: meshgate is close to a limit
+      description: '{{ $value | humanizePercentage }} of the limit on {{ $labels.resource }} is in use. Run `meshctl doctor`.'
+      runbook_url: docs/guides/troubleshooting.md#meshgatelimitnear
+
+  - alert: MeshgateLimitReached
+    expr: meshgate:capacity_used:ratio >= 0.98
+    for: 1m
+    labels: {severity: critical}
+    annotations:
+      summary: meshgate has reached a limit
+      description: '{{ $value | humanizePercentage }} of the limit on {{ $labels.resource }} is in use. Run `meshctl doctor`.'
+      runbook_url: docs/guides/troubleshooting.md#meshgatelimitreached
+
   - record: meshgate:route_errors:increase5m
     expr: sum by (gateway, route) (increase(meshgate_http_errors_total{route!=""}[5m])) > 0
 
@@ -136,6 +158,7 @@ groups:
 
   # A fault of one node affects its tunnels to all others. So each tunnel alert is one alert for the whole mesh, and
   # names some of the tunnels. `offset` requires the same tunnel to stay affected, which a rollout does not cause.
+  # In a large mesh, a peer has series for only some of its affected tunnels, so the counts are lower bounds.
   - record: meshgate:tunnel_failures:increase2m
     expr: |
       max by (node, peer) (
@@ -151,7 +174,7 @@ groups:
     annotations:
       summary: Tunnels fail between meshgate peers that are up
       description: >-
-        {{ $value }} tunnel(s) keep failing:
+        At least {{ $value }} tunnel(s) keep failing:
         {{ range query "topk(5, meshgate:tunnel_failures:increase2m)" | sortByLabel "node" }}{{ .Labels.node }} to {{ .Labels.peer }}; {{ end }}run `meshctl doctor`.
       runbook_url: docs/guides/troubleshooting.md#meshgatetunnelfailing
 
@@ -167,7 +190,7 @@ groups:
     annotations:
       summary: UDP is blocked between meshgate peers
       description: >-
-        {{ $value }} tunnel(s) use TCP:
+        At least {{ $value }} tunnel(s) use TCP:
         {{ range query "topk(5, meshgate:tunnel_fallback:info)" | sortByLabel "node" }}{{ .Labels.node }} to {{ .Labels.peer }}; {{ end }}run `meshctl doctor`.
       runbook_url: docs/guides/troubleshooting.md#meshgatetunnelontcp
 
@@ -188,7 +211,7 @@ groups:
     annotations:
       summary: Packets are lost between meshgate peers
       description: >-
-        {{ $value }} tunnel(s) lose over 5% of their packets:
+        At least {{ $value }} tunnel(s) lose over 5% of their packets:
         {{ range query "topk(5, meshgate:tunnel_loss:ratio2m)" | sortByLabel "node" }}{{ .Labels.node }} to {{ .Labels.peer }}; {{ end }}run `meshctl doctor`.
       runbook_url: docs/guides/troubleshooting.md#meshgatetunnelloss
 

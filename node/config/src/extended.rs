@@ -56,7 +56,7 @@ impl ExtendedConfig {
             exclude_outbound: sections.ambient.unwrap_or_default().exclusions()?,
             watch_namespaces: sections.kubernetes.as_ref().map_or(Ok(None), KubernetesSection::watch_namespaces)?,
             startup_taint_key: sections.kubernetes.as_ref().map_or(Ok(None), KubernetesSection::startup_taint_key)?,
-            full_metrics_max_nodes: sections.kubernetes.as_ref().and_then(|section| section.full_metrics_max_nodes),
+            full_metrics_max_nodes: sections.kubernetes.as_ref().and_then(KubernetesSection::full_metrics_max_nodes),
             issuer_secret: sections.kubernetes.map_or(Ok(None), KubernetesSection::issuer_secret)?,
         })
     }

@@ -103,7 +103,7 @@ pub(super) struct KubernetesSection {
     /// The most gateways with which a peer has metrics about every other peer. A [larger mesh](metrics.md#large-meshes)
     /// has them for only a few. If unset, it is 100.
     #[serde(default)]
-    pub(super) full_metrics_max_nodes: Option<u32>,
+    full_metrics_max_nodes: Option<u32>,
 }
 
 impl From<KubernetesSection> for Kubernetes {
@@ -152,6 +152,10 @@ impl KubernetesSection {
             "kubernetes.startupTaintKey: Kubernetes itself sets and removes {key}; choose another key"
         );
         Ok(Some(key.clone()))
+    }
+
+    pub(super) fn full_metrics_max_nodes(&self) -> Option<u32> {
+        self.full_metrics_max_nodes
     }
 
     pub(super) fn issuer_secret(self) -> anyhow::Result<Option<String>> {
