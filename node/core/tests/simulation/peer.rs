@@ -135,8 +135,8 @@ pub struct Process {
     pub ticket: Option<Ticket>,
     pub failed_relay: Option<u64>,
     pub relays: Relays<Node, Node>,
-    /// By follower: its newest stream, and what it has acknowledged.
-    pub acks: BTreeMap<Node, (u64, SnapshotId)>,
+    /// The newest version that each follower has acknowledged.
+    pub acks: BTreeMap<Node, SnapshotId>,
     pub heard_at: u64,
     pub turns: SnapshotSlots<u64>,
     pub view: BTreeMap<Node, (NodeMetadata, u64)>,

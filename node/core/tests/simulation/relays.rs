@@ -45,7 +45,6 @@ impl World {
             return false;
         }
         relaying.failed.into_iter().for_each(|stream| process.relays.report_failure(stream, clock));
-        process.acks.insert(follower, (id, SnapshotId::default()));
         if relaying.offers && !is_old && process.relays.accept(id, follower, "") {
             return true;
         }
@@ -77,7 +76,7 @@ impl World {
     pub fn acknowledged(&mut self, id: u64, head: SnapshotId) {
         let Some(stream) = self.streams.get(&id) else { return };
         let (server, follower) = (stream.server, stream.follower);
-        self.record_ack(server, follower, id, head);
+        self.record_ack(server, follower, head);
         if let Some(process) = self.process(server).filter(|process| head >= process.owner.held().id) {
             process.relays.set_ready(id);
         }
@@ -97,14 +96,15 @@ impl World {
         let Some(process) = self.process(server) else { return };
         let Some(head) = ack else { return process.relays.release(ticket.stream, ticket.number) };
         if let Some(&mut follower) = process.relays.arrived(ticket.stream, ticket.number) {
-            self.record_ack(server, follower, ticket.number, head);
+            self.record_ack(server, follower, head);
         }
     }
 
-    /// Only a follower's newest stream counts.
-    fn record_ack(&mut self, server: Node, follower: Node, id: u64, head: SnapshotId) {
-        let known = self.process(server).and_then(|process| process.acks.get_mut(&follower));
-        known.filter(|(owner, _)| *owner == id).into_iter().for_each(|(_, acked)| *acked = head);
+    fn record_ack(&mut self, server: Node, follower: Node, head: SnapshotId) {
+        if let Some(process) = self.process(server) {
+            let acked = process.acks.entry(follower).or_default();
+            *acked = head.max(*acked);
+        }
     }
 
     /// Handles the end of a follower's own stream. If it was a relay, the streams of its followers end too.
@@ -121,7 +121,7 @@ impl World {
         let processes =
             || self.peers.iter().enumerate().filter_map(|(node, peer)| Some((node, peer.process.as_ref()?)));
         processes().filter(|(_, process)| process.session.is_some()).any(|(leader, process)| {
-            let is_acked = |node| process.acks.get(&node).is_some_and(|(_, head)| *head == process.owner.held().id);
+            let is_acked = |node| process.acks.get(&node).is_some_and(|head| *head == process.owner.held().id);
             processes().all(|(node, _)| node == leader || is_acked(node))
         })
     }

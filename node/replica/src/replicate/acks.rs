@@ -1,8 +1,7 @@
-//! Acknowledgements: produces this peer's own, and tracks how far each follower has got.
+//! Acknowledgements: produces this peer's own, and tells how far each follower has got.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use meshgate_core::snapshot::{Key, SnapshotId};
@@ -17,7 +16,7 @@ use super::types::{Applied, BindError, LiveReport};
 const LIVE_WAIT: Duration = Duration::from_secs(1);
 
 /// Maximum tracked nodes. Beyond that, disconnected followers with the oldest streams are evicted first.
-const MAX_FOLLOWERS: usize = 8192;
+pub(super) const MAX_FOLLOWERS: usize = 8192;
 
 /// A watcher reads all followers after each change, and each follower acknowledges each edit. With more than
 /// `FEW_FOLLOWERS`, a watcher therefore pauses for `BATCH_EACH` for each follower between two changes.
@@ -68,15 +67,17 @@ pub struct Follower {
     pub ack: Ack,
     /// The time of that acknowledgement.
     pub acked_at: Option<Instant>,
-    /// The stream that owns this entry. A later stream from the same node takes over.
+    /// The stream that the entry is from.
     pub(super) session: u64,
+    /// Whether the stream can still report. That of a redirected follower can before it is connected.
+    pub(super) is_open: bool,
 }
 
 impl Follower {
     /// A follower that belongs to no stream, for tests in other crates.
     #[doc(hidden)]
     pub fn of(instance: InstanceId, connected: bool, ack: Ack) -> Self {
-        Follower { instance, connected, fence: 0, ack, acked_at: None, session: 0 }
+        Follower { instance, connected, fence: 0, ack, acked_at: None, session: 0, is_open: connected }
     }
 }
 
@@ -93,6 +94,10 @@ pub struct Followers {
 }
 
 impl Followers {
+    pub(super) fn new(map: watch::Receiver<FollowerMap>, connected: Gauge) -> Self {
+        Followers { map, connected, not_before: None }
+    }
+
     /// Returns a copy of the current entries.
     pub fn snapshot(&self) -> FollowerMap {
         self.map.borrow().clone()
@@ -145,98 +150,6 @@ impl Followers {
         }
         let followers = u32::try_from(self.connected()).unwrap_or(u32::MAX);
         self.not_before = (followers > FEW_FOLLOWERS).then(|| Instant::now() + each * followers);
-    }
-}
-
-/// The writing side of [`Followers`]. Only a node's newest stream can update its entry.
-#[derive(Debug)]
-pub(super) struct FollowerRegistry {
-    map: watch::Sender<FollowerMap>,
-    sessions: AtomicU64,
-    /// The number of entries that are connected.
-    connected: Gauge,
-}
-
-impl FollowerRegistry {
-    pub(super) fn new(connected: Gauge) -> Arc<Self> {
-        Arc::new(FollowerRegistry { map: watch::Sender::default(), sessions: AtomicU64::new(1), connected })
-    }
-
-    pub(super) fn followers(&self) -> Followers {
-        Followers { map: self.map.subscribe(), connected: self.connected.clone(), not_before: None }
-    }
-
-    /// Registers a new stream from `node`. When it closes, the entry stays and is marked as disconnected.
-    pub(super) fn open(self: &Arc<Self>, node: NodeName, instance: InstanceId, fence: u64) -> FollowerSession {
-        let session = self.sessions.fetch_add(1, Ordering::Relaxed);
-        self.map.send_modify(|map| {
-            // If the same process reconnects, its last acknowledgement is still valid.
-            let before = map.get(&node).filter(|before| before.instance == instance);
-            let (ack, acked_at) = before.map_or((Ack::default(), None), |before| (before.ack.clone(), before.acked_at));
-            let follower = Follower { instance, connected: true, fence, ack, acked_at, session };
-            let replaced = map.insert(node.clone(), follower).or_else(|| evict(map));
-            self.connected.inc_by(i64::from(!replaced.is_some_and(|replaced| replaced.connected)));
-        });
-        FollowerSession { registry: Arc::clone(self), node, session }
-    }
-
-    fn modify(&self, node: &NodeName, session: u64, change: impl FnOnce(&mut Follower)) {
-        self.map.send_if_modified(|map| {
-            let Some(follower) = map.get_mut(node).filter(|follower| follower.session == session) else { return false };
-            let was_connected = follower.connected;
-            change(follower);
-            self.connected.inc_by(i64::from(follower.connected) - i64::from(was_connected));
-            true
-        });
-    }
-}
-
-/// Removes an entry if there are too many: the oldest disconnected one, or else the oldest.
-fn evict(map: &mut FollowerMap) -> Option<Follower> {
-    if map.len() <= MAX_FOLLOWERS {
-        return None;
-    }
-    let (oldest, _) = map.iter().min_by_key(|(_, follower)| (follower.connected, follower.session))?;
-    map.remove(&oldest.clone())
-}
-
-/// One stream of a follower; dropping it marks the follower as not connected.
-#[derive(Debug)]
-pub(super) struct FollowerSession {
-    registry: Arc<FollowerRegistry>,
-    node: NodeName,
-    session: u64,
-}
-
-impl FollowerSession {
-    /// Records an acknowledgement.
-    pub(super) fn ack(&self, ack: Ack) {
-        self.registry.modify(&self.node, self.session, |follower| {
-            follower.fence = follower.fence.max(ack.applied.epoch);
-            follower.ack = ack;
-            follower.acked_at = Some(Instant::now());
-            follower.connected = true;
-        });
-    }
-
-    pub(super) fn set_connected(&self, connected: bool) {
-        self.registry.modify(&self.node, self.session, |follower| follower.connected = connected);
-    }
-
-    /// Passes the entry to a new session, which is not connected yet. This session then has no effect.
-    pub(super) fn hand_over(&self) -> FollowerSession {
-        let session = self.registry.sessions.fetch_add(1, Ordering::Relaxed);
-        self.registry.modify(&self.node, self.session, |follower| {
-            follower.session = session;
-            follower.connected = false;
-        });
-        FollowerSession { registry: Arc::clone(&self.registry), node: self.node.clone(), session }
-    }
-}
-
-impl Drop for FollowerSession {
-    fn drop(&mut self) {
-        self.set_connected(false);
     }
 }
 

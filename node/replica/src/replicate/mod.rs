@@ -22,6 +22,7 @@ mod observe;
 mod outbound;
 mod packing;
 mod placement;
+mod registry;
 mod replica;
 mod rpc;
 mod server;

@@ -12,8 +12,8 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use prost::Message as _;
 
-use super::acks::FollowerSession;
 use super::frames;
+use super::registry::FollowerSession;
 
 /// The longest value of a label in Kubernetes.
 const MAX_ZONE: usize = 63;
@@ -46,7 +46,7 @@ impl RelayedFollower {
         }
         match pb::Ack::decode(sealed.ack.clone()) {
             Ok(ack) if !sealed.ack.is_empty() => self.session.ack(frames::read_ack(ack)),
-            _ => self.session.set_connected(true),
+            _ => self.session.arrived(),
         }
     }
 }

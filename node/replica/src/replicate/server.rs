@@ -23,11 +23,11 @@ use tokio_util::task::TaskTracker;
 use tonic::transport::server::Connected;
 use tonic::{Request, Response, Status, Streaming};
 
-use super::acks::FollowerRegistry;
 use super::delta_log::DeltaLog;
 use super::metrics::Metrics;
 use super::observe::{self, TrafficSource};
 use super::placement::RelayTable;
+use super::registry::FollowerRegistry;
 use super::replica::Replica;
 use super::rpc::{MAX_FORWARD_BYTES, MAX_KEYS, MAX_MESSAGE_BYTES, PeerIdentity, PeerIo, peer, to_status};
 use super::session::{Requests, SyncSession};

@@ -15,10 +15,10 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout, timeout_at};
 use tonic::Status;
 
-use super::acks::FollowerSession;
 use super::delta_log::Delta;
 use super::frames::{self, Hello};
 use super::placement::Placement;
+use super::registry::FollowerSession;
 use super::server::MeshService;
 use super::transfer::{self, Compressed};
 use super::types::Applied;

@@ -14,10 +14,11 @@ use meshgate_wire::{Commit, LeafChange, SignedHeader, Snapshot};
 use prometheus_client::registry::Registry;
 use tokio::sync::{mpsc, watch};
 
-use super::acks::{AckSource, FollowerRegistry, Followers};
+use super::acks::{AckSource, Followers};
 use super::apply;
 use super::client::ClientTask;
 use super::metrics::{Metrics, Reason};
+use super::registry::FollowerRegistry;
 use super::replica::{Content, KeyCheck, Offer, Replica, StateChannels, check_keys};
 use super::server::{MeshService, ServerTask};
 use super::store::{CrashMarker, Store};
