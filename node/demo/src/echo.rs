@@ -278,7 +278,9 @@ mod tests {
         assert_eq!(echoes.counters().requests.load(Ordering::Relaxed), 1);
         assert_eq!(echoes.counters().refused.load(Ordering::Relaxed), 0);
         echoes.stop().await;
-        assert!(std::net::TcpListener::bind(address).is_ok(), "the address is free again");
+        // A process that another test is starting has a copy of the listener until it runs its program.
+        let is_free = || std::net::TcpListener::bind(address).is_ok();
+        meshgate_testkit::poll::within("the address is free again", std::time::Duration::from_secs(10), is_free).await;
     }
 
     #[tokio::test]

@@ -79,7 +79,13 @@ struct SandboxMessage {
 impl LaggingNodes {
     /// Encodes a response.
     pub fn to_bytes(nodes: Vec<String>, is_busy: bool) -> Bytes {
-        LaggingNodes { nodes, is_busy, harmless: Vec::new() }.encode_to_vec().into()
+        LaggingNodes { nodes, is_busy, harmless: Vec::new() }.into()
+    }
+}
+
+impl From<LaggingNodes> for Bytes {
+    fn from(response: LaggingNodes) -> Bytes {
+        response.encode_to_vec().into()
     }
 }
 

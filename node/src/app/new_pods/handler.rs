@@ -16,7 +16,6 @@ use meshgate_replica::replicate::new_pods::{
     encode_sandboxes,
 };
 use meshgate_replica::replicate::{FollowerMap, Followers, ForwardError, ForwardHandler};
-use prost::Message as _;
 use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
@@ -87,7 +86,7 @@ impl Handler {
             }
         };
         let _ = timeout(limit, spread).await;
-        Ok(self.lagging(head, safe.map_or(head, |safe| safe.min(head))).encode_to_vec().into())
+        Ok(self.lagging(head, safe.map_or(head, |safe| safe.min(head))).into())
     }
 
     /// The live gateways that lack `head`. Those that have at least `safe` are harmless.
