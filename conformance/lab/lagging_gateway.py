@@ -90,6 +90,17 @@ def check_reused_address(report: Report, space: Namespace, outside: Namespace, c
     pod.wait()
 
 
+def check_udp_service(report: Report, space: Namespace) -> None:
+    """kube-proxy could learn the new endpoint, and lead a strict pod's datagrams there."""
+    space.expose("udp", "endpoint", WEB_PORT)
+    start_seconds(space, "after-service")
+    with cut_off(space.lab, SYNC_PORT):
+        pod = space.start("endpoint", "node2")
+        until("the pod starts or is refused", lambda: pod.addresses() or pod.events("FailedCreatePodSandBox"), 60, 0.3)
+        report.holds("no strict pod starts in a namespace with a UDP Service", not pod.addresses())
+    pod.wait()
+
+
 def lagging_gateway(lab: Lab, report: Report) -> None:
     if lab.cni == "cilium" or not last_address_file(lab).exists():
         print("      left out: this pod network has no host-local addresses in the test cluster's folder")
@@ -103,4 +114,5 @@ def lagging_gateway(lab: Lab, report: Report) -> None:
         lab.settled()
         check_unused_address(report, space, client)
         check_reused_address(report, space, outside, client)
+        check_udp_service(report, space)
     lab.settled()

@@ -426,7 +426,6 @@ impl LeaderSession<'_> {
 
     /// Commits the pending resources. Returns the keys that changed.
     fn publish(&mut self) -> anyhow::Result<Vec<Key>> {
-        let before = self.publisher.snapshot().clone();
         let commit = self.publisher.commit(&mut self.pending, self.first).map_err(|error| anyhow!(error))?;
         let first = std::mem::take(&mut self.first);
         let Some(commit) = commit else {
@@ -442,7 +441,7 @@ impl LeaderSession<'_> {
         }
         match self.claims {
             Some(_) if first => self.inbox.published.begin(head, self.publisher.snapshot()),
-            Some(_) => self.inbox.published.record(head, &changed, &before, self.publisher.snapshot()),
+            Some(_) => self.inbox.published.record(head, &changed, self.publisher.snapshot()),
             None => {}
         }
         self.pace.record(self.config.replica.followers(), Instant::now());

@@ -1,4 +1,4 @@
-//! Gets a pod into every table before its containers start. See `docs/design/ambient-start.md`.
+//! Gets a pod into the tables of the other gateways before its containers start. See `docs/design/ambient-start.md`.
 
 mod announcer;
 mod checker;
