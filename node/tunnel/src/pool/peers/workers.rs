@@ -118,7 +118,9 @@ impl Peer {
     /// Whether the main shard's pool has anything to check or to dial.
     pub(crate) fn needs_ticks(&self) -> bool {
         let is_dialling = [&self.udp, &self.tcp].iter().any(|it| it.in_progress.load(Ordering::Relaxed));
-        self.is_watched() || is_dialling || self.demand.is_recent() || !self.links.load().is_empty()
+        // A tick clears the failures of an unwatched peer, which would otherwise fail its next request.
+        let has_failures = self.role.is_main() && [&self.udp, &self.tcp].iter().any(|it| it.failures() > 0);
+        self.is_watched() || is_dialling || has_failures || self.demand.is_recent() || !self.links.load().is_empty()
     }
 
     /// Whether this pool keeps and probes a connection, even without streams. A worker's never does.
