@@ -82,8 +82,12 @@ impl SyncReader<'_> {
             // An update of an earlier stream was applied after the hello. The next hello has the right version.
             return Err(SyncEnd::Broken);
         }
-        let unpacked = packing::unpack(packed, base.map(|base| (&base.head, &base.snapshot)));
-        unpacked.map_err(|why| self.reject(Reason::Malformed, &why))
+        // With a prefix, the fault may be in this peer's own state.
+        let end = SyncEnd::False { ask_full: packed.has_prefix };
+        packing::unpack(packed, base.map(|base| (&base.head, &base.snapshot))).map_err(|why| {
+            self.reject(Reason::Malformed, &why);
+            end
+        })
     }
 
     async fn delta(&mut self, delta: pb::Delta) -> Result<(), SyncEnd> {
