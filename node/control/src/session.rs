@@ -439,16 +439,17 @@ impl LeaderSession<'_> {
         if !self.term.holds() {
             return Err(anyhow!("the term of epoch {} ended before head {head} was sent", self.term.epoch));
         }
-        match self.claims {
-            Some(_) if first => self.inbox.published.begin(head, self.publisher.snapshot()),
-            Some(_) => self.inbox.published.record(head, &changed, self.publisher.snapshot()),
-            None => {}
-        }
         self.pace.record(self.config.replica.followers(), Instant::now());
         self.store.record_publication(head, &changed);
         self.node_sets.record_commit(self.store, head, &changed);
         self.config.commits.blocking_send(commit).map_err(|_| anyhow!("this peer's replica is gone"))?;
         self.pending.clear();
+        // No caller learns of this head before the pass has ended, so the commit need not wait for this.
+        match self.claims {
+            Some(_) if first => self.inbox.published.begin(head, self.publisher.snapshot()),
+            Some(_) => self.inbox.published.record(head, &changed, self.publisher.snapshot()),
+            None => {}
+        }
         self.key_sets.follow(&changed, self.publisher.snapshot(), head, first);
         info!(%head, changes = changed.len(), "published");
         Ok(changed)

@@ -9,6 +9,7 @@ mod plan;
 mod published;
 #[cfg(test)]
 mod tests;
+mod uncaptured;
 
 pub(crate) use inbox::Inbox;
 pub use inbox::Progress;

@@ -1,6 +1,7 @@
 //! Follows the leader's commits, to tell which gateways a new strict pod must wait for.
 
 use std::collections::HashSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 use meshgate_core::replica::AddressHistory;
@@ -9,6 +10,8 @@ use meshgate_core::snapshot::{Key, Kind, Sandbox, SnapshotId, Workload};
 use meshgate_wire::{Snapshot, decode_resource};
 use parking_lot::Mutex;
 
+use super::uncaptured::Uncaptured;
+
 /// The history of pod addresses in the current session.
 #[derive(Default)]
 pub(crate) struct PublishedAddresses(Mutex<State>);
@@ -16,6 +19,7 @@ pub(crate) struct PublishedAddresses(Mutex<State>);
 #[derive(Default)]
 struct State {
     history: AddressHistory,
+    uncaptured: Uncaptured,
     snapshot: Snapshot,
     /// The namespaces that have had a Service with a UDP port. A gateway leaves datagrams for such a Service to kube-proxy
     /// unless it knows an enrolled pod that the Service may select, so it must know each new pod there.
@@ -26,7 +30,7 @@ impl PublishedAddresses {
     /// Starts over with the first commit of a session, which results in `snapshot`.
     pub(crate) fn begin(&self, head: SnapshotId, snapshot: &Snapshot) {
         let mut state = State { history: AddressHistory::new(head), snapshot: snapshot.clone(), ..State::default() };
-        snapshot.iter().for_each(|(key, _)| state.record_surroundings(head, key));
+        snapshot.iter().for_each(|(key, _)| state.add(head, key));
         *self.0.lock() = state;
     }
 
@@ -34,32 +38,32 @@ impl PublishedAddresses {
     pub(crate) fn record(&self, head: SnapshotId, keys: &[Key], snapshot: &Snapshot) {
         let state = &mut *self.0.lock();
         let before = std::mem::replace(&mut state.snapshot, snapshot.clone());
-        keys.iter().for_each(|key| state.record_surroundings(head, key));
-        for key in keys.iter().filter(|key| key.kind == Kind::Workload) {
-            let earlier = pod(&before, key);
-            earlier.iter().for_each(|earlier| state.history.record_pod(head, earlier));
-            if state.with_udp.contains(&key.namespace)
-                && let Some(Workload { addresses, .. }) = pod(snapshot, key)
-                && earlier.is_none_or(|earlier| earlier.addresses != addresses)
-            {
-                // Until this version, its addresses could get plain text as those of an unenrolled pod do.
-                state.history.record_pod(head, &Workload { addresses, ..Workload::default() });
+        keys.iter().for_each(|key| state.add(head, key));
+        for key in keys {
+            match key.kind {
+                Kind::Workload => state.replace_pod(head, key, pod(&before, key)),
+                Kind::Endpoints => {
+                    if let Some(Resource::Endpoints(slice)) = decode(&before, key) {
+                        let addresses = state.uncaptured.remove_slice(&slice);
+                        state.record_exposed(head, addresses);
+                    }
+                }
+                _ => {}
             }
         }
     }
 
     /// See [`LeaderHandle::oldest_safe_head`](crate::LeaderHandle::oldest_safe_head).
     pub(crate) fn oldest_safe_head(&self, node: &str, sandboxes: &[Sandbox]) -> Option<SnapshotId> {
-        let State { history, snapshot, with_udp } = &*self.0.lock();
+        let state = self.0.lock();
         let mut head = SnapshotId::default();
         for Sandbox { pod: key, addresses, .. } in sandboxes.iter().filter(|sandbox| sandbox.mode.is_enrolled()) {
-            let is_published =
-                || pod(snapshot, key).is_some_and(|pod| addresses.iter().all(|it| pod.addresses.contains(it)));
-            if with_udp.contains(&key.namespace) && !is_published() {
+            let has_addresses = |pod: Workload| addresses.iter().all(|address| pod.addresses.contains(address));
+            if state.must_be_known(key, addresses) && !pod(&state.snapshot, key).is_some_and(has_addresses) {
                 return None;
             }
-            for address in addresses {
-                head = head.max(history.safe_from(node, *address)?);
+            for &address in addresses {
+                head = head.max(state.history.safe_from(node, address)?).max(state.uncaptured.captured_since(address)?);
             }
         }
         Some(head)
@@ -67,18 +71,46 @@ impl PublishedAddresses {
 }
 
 impl State {
-    /// Records the current version of an address plan or a Service, and ignores other resources.
-    fn record_surroundings(&mut self, head: SnapshotId, key: &Key) {
-        if key.kind == Kind::ADDRESS_PLAN {
-            match decode(&self.snapshot, key) {
-                Some(Resource::AddressPlan(plan)) => self.history.record_plan(head, &key.name, Some(&plan)),
-                _ => self.history.record_plan(head, &key.name, None),
-            }
-        } else if key.kind == Kind::Service
-            && matches!(decode(&self.snapshot, key), Some(Resource::Service(service)) if !service.udp.is_empty())
-        {
-            self.with_udp.insert(Arc::clone(&key.namespace));
+    /// Takes in the current version of a resource.
+    fn add(&mut self, head: SnapshotId, key: &Key) {
+        if !matches!(key.kind, Kind::ADDRESS_PLAN | Kind::Service | Kind::Endpoints | Kind::Workload) {
+            return;
         }
+        match decode(&self.snapshot, key) {
+            Some(Resource::AddressPlan(plan)) => self.history.record_plan(head, &key.name, Some(&plan)),
+            Some(Resource::Service(service)) if !service.udp.is_empty() => {
+                self.with_udp.insert(Arc::clone(&key.namespace));
+            }
+            Some(Resource::Endpoints(slice)) => self.uncaptured.add_slice(&slice),
+            Some(Resource::Pod(pod)) => self.uncaptured.add_pod(head, &pod.workload.addresses),
+            None if key.kind == Kind::ADDRESS_PLAN => self.history.record_plan(head, &key.name, None),
+            _ => {}
+        }
+    }
+
+    /// Takes out the `earlier` version of a pod, whose current one is already added.
+    fn replace_pod(&mut self, head: SnapshotId, key: &Key, earlier: Option<Workload>) {
+        if let Some(earlier) = &earlier {
+            self.history.record_pod(head, earlier);
+            self.uncaptured.remove_pod(&earlier.addresses);
+        }
+        if let Some(Workload { addresses, .. }) = pod(&self.snapshot, key)
+            && earlier.is_none_or(|earlier| earlier.addresses != addresses)
+            && self.must_be_known(key, &addresses)
+        {
+            self.record_exposed(head, addresses);
+        }
+    }
+
+    /// Whether only a gateway that has this very pod sends it no plain text.
+    fn must_be_known(&self, pod: &Key, addresses: &[IpAddr]) -> bool {
+        self.with_udp.contains(&pod.namespace)
+            || addresses.iter().any(|address| self.uncaptured.may_be_exempt(*address))
+    }
+
+    /// Records addresses that could get plain text until this version, as those of an unenrolled pod can.
+    fn record_exposed(&mut self, head: SnapshotId, addresses: Vec<IpAddr>) {
+        self.history.record_pod(head, &Workload { addresses, ..Workload::default() });
     }
 }
 
@@ -93,10 +125,8 @@ fn decode(snapshot: &Snapshot, key: &Key) -> Option<Resource> {
 
 #[cfg(test)]
 mod tests {
-    use std::net::IpAddr;
-
     use meshgate_core::resource::{AddressPlan, Service};
-    use meshgate_core::snapshot::{MeshMode, ServicePort};
+    use meshgate_core::snapshot::{Endpoint, EndpointSlice, MeshMode, ServicePort};
     use meshgate_wire::{LeafChange, encode_resource};
 
     use super::*;
@@ -119,13 +149,14 @@ mod tests {
         change(sandbox.pod.clone(), Some(Resource::Pod(Arc::new(pod.into()))))
     }
 
-    /// The node `n1` has a range, and the namespace `dns` a Service with a UDP port. Each change is a commit from revision 2 on.
+    /// The node `n1` has a range and a pod, and the namespace `dns` a Service with a UDP port. Each change is a commit from revision 2 on.
     fn after(changes: &[LeafChange]) -> PublishedAddresses {
         let (mut plan, mut service) = (AddressPlan::default(), Service::default());
         plan.ranges.push("10.0.0.0/24".parse().unwrap());
         let app = Default::default();
         service.udp.push(ServicePort { name: String::new(), port: 53, app, tls: None, proxy_protocol: false });
         let mut snapshot = Snapshot::from_changes(&[
+            publish(&sandbox("first", 2, MeshMode::Strict)),
             change(Key::new(Kind::ADDRESS_PLAN, "", "n1"), Some(Resource::AddressPlan(plan.into()))),
             change(Key::new(Kind::Service, "dns", "resolver"), Some(Resource::Service(service.into()))),
         ]);
@@ -154,5 +185,39 @@ mod tests {
         assert_eq!(after(&[]).oldest_safe_head("n1", &new), None);
         let later = publish(&sandbox("shop", 6, MeshMode::Strict));
         assert_eq!(after(&[publish(&new[0]), later]).oldest_safe_head("n1", &new), Some(id(2)));
+    }
+
+    #[test]
+    fn a_gateway_must_know_a_pod_in_the_block_to_capture_it() {
+        let [first, new] =
+            [("first", 2), ("shop", 5)].map(|(namespace, host)| sandbox(namespace, host, MeshMode::Strict));
+        let changes = [change(first.pod, None), publish(&new)];
+        let new = [new];
+        assert_eq!(after(&changes[..1]).oldest_safe_head("n1", &new), None);
+        assert_eq!(after(&changes).oldest_safe_head("n1", &new), Some(id(3)));
+    }
+
+    #[test]
+    fn a_gateway_must_know_that_an_address_is_no_dns_server_any_more() {
+        let new = [sandbox("shop", 5, MeshMode::Strict)];
+        let address = new[0].addresses[0];
+        let endpoints = vec![Endpoint {
+            address,
+            node: None,
+            zone: None,
+            pod: None,
+            ready: true,
+            serving: true,
+            terminating: false,
+            for_zones: Vec::new(),
+            for_nodes: Vec::new(),
+            ready_since: None,
+        }];
+        let (service, udp) = (Key::new(Kind::Service, "dns", "resolver"), vec![(String::new(), 53)]);
+        let slice = Resource::Endpoints(EndpointSlice { service, ports: Vec::new(), udp, endpoints });
+        let [listed, unlisted] = [Some(slice), None].map(|it| change(Key::new(Kind::Endpoints, "dns", "resolver"), it));
+        assert_eq!(after(std::slice::from_ref(&listed)).oldest_safe_head("n1", &new), None);
+        assert_eq!(after(&[listed.clone(), publish(&new[0])]).oldest_safe_head("n1", &new), Some(id(3)));
+        assert_eq!(after(&[listed, unlisted, publish(&new[0])]).oldest_safe_head("n1", &new), Some(id(3)));
     }
 }

@@ -1,11 +1,12 @@
 //! Reports this node's sandboxes to the leader, and lets each pod start once it is served.
 
 use std::collections::{BTreeSet, HashMap};
+use std::net::IpAddr;
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use meshgate_core::snapshot::{Sandbox, SnapshotId};
+use meshgate_core::snapshot::{MeshMode, Sandbox, SnapshotId};
 use meshgate_identity::{Account, NodeName, Workloads};
 use meshgate_replica::replicate::ForwardError;
 use meshgate_replica::replicate::new_pods::{LaggingNodes, REPORT_SANDBOXES, decode, encode_sandboxes};
@@ -17,7 +18,7 @@ use super::client::Client;
 
 /// An unchanged report is repeated this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
-/// After this long without the leader's response, the other gateways are told. The pod's start waits twice as long.
+/// After this long without the leader's response, the other gateways are told. A permissive pod's start waits twice as long.
 const LEADER_WAIT: Duration = Duration::from_millis(500);
 /// In a mesh of more than [`SMALL_MESH`] members, a failing leader gets this much more time for each further member.
 /// Telling all gateways takes a handshake with each, and every node with a new pod would do it at once.
@@ -57,8 +58,17 @@ fn lags(response: &LaggingNodes) -> HashMap<NodeName, Lag> {
     response.harmless.iter().map(|node| (node.as_str().into(), Lag::Harmless)).chain(blocking).collect()
 }
 
-/// How much longer than in a small mesh the leader may fail before all gateways are told.
-fn grace(client: &Client) -> Duration {
+/// How much longer than in a small mesh the leader may fail before all gateways are told. A permissive pod starts without
+/// waiting for that, so there is no grace if strict pods could send it plain text.
+fn grace(client: &Client, new: &[Sandbox]) -> Duration {
+    let table = client.proxy.table.load();
+    let is_exposed = |address: &IpAddr| {
+        !table.is_in_cluster_range(*address)
+            || table.workload(*address).is_some_and(|(_, pod)| !pod.mesh.mode.is_enrolled())
+    };
+    if new.iter().any(|sandbox| sandbox.mode == MeshMode::Permissive && sandbox.addresses.iter().any(is_exposed)) {
+        return Duration::ZERO;
+    }
     let further = client.members.borrow().all().len().saturating_sub(SMALL_MESH);
     LEADER_WAIT_EACH.saturating_mul(u32::try_from(further).unwrap_or(u32::MAX))
 }
@@ -92,8 +102,8 @@ pub(super) async fn report(
             }
         };
         let mut call = pin!(client.call_leader(REPORT_SANDBOXES, encode_sandboxes(sandboxes.as_deref())));
-        let grace_ends = *unanswered_since.get_or_insert_with(Instant::now) + grace(client);
-        let wait = LEADER_WAIT + grace_ends.saturating_duration_since(Instant::now());
+        let grace_ends = *unanswered_since.get_or_insert_with(Instant::now) + grace(client, &new);
+        let wait = LEADER_WAIT + grace_ends.saturating_duration_since(Instant::now()).max(client.pace_delay());
         let result = match tokio::time::timeout(wait, &mut call).await {
             Ok(result) => result,
             Err(_) => {
