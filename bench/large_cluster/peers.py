@@ -12,7 +12,7 @@ from api_server import SYSTEM, ApiServer
 from large_cluster import shapes
 from large_cluster.cluster import GATEWAY_ACCOUNT
 from large_cluster.shapes import Pod
-from testkit import metrics
+from testkit.metrics import Metrics, scrape
 from testkit.objects import Object
 from testkit.peers import ADMIN_PORT, SYNC_PORT
 from testkit.process import Process
@@ -37,13 +37,13 @@ class Peer(Process):
         config.write_text(json.dumps(own | settings, default=str))
         super().__init__([server.folder / "meshgate", "run", f"--config={config}", *flags], server.folder / f"{name}.log")
 
-    def metrics(self) -> metrics.Metrics:
+    def metrics(self) -> Metrics:
         """Empty while the peer does not respond."""
         with contextlib.suppress(OSError, http.client.HTTPException):
-            return metrics.scrape(self.address)
+            return scrape(self.address)
         return {}
 
-    def head(self, scraped: metrics.Metrics | None = None) -> Head:
+    def head(self, scraped: Metrics | None = None) -> Head:
         found = scraped or self.metrics()
         if not found.get(EPOCH):
             raise self.failure("reports no configuration")
