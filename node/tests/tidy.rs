@@ -401,10 +401,9 @@ fn core_is_pure() {
     }
     for source in sources(&["node/core/src"]).into_iter().filter(|source| !source.is_test()) {
         let code = source.code();
-        // A field's name may begin like the keyword.
-        let awaits = code.split(".await").skip(1).any(|rest| !rest.starts_with(char::is_alphabetic));
-        assert!(!awaits, "{}: .await", source.shown);
-        for forbidden in ["async fn", "Instant::now", "SystemTime::now", "std::fs", "std::net::Tcp", "std::thread"] {
+        for forbidden in
+            [".await", "async fn", "Instant::now", "SystemTime::now", "std::fs", "std::net::Tcp", "std::thread"]
+        {
             assert!(!code.contains(forbidden), "{}: {forbidden}", source.shown);
         }
     }

@@ -37,7 +37,7 @@ struct Relay<N, T> {
 struct Relayed<T> {
     record: T,
     /// The time of the redirect, until the follower has arrived.
-    awaited_since: Option<Instant>,
+    redirected_at: Option<Instant>,
 }
 
 impl<N: PartialEq, T> Relays<N, T> {
@@ -89,14 +89,14 @@ impl<N: PartialEq, T> Relays<N, T> {
     /// Records that a follower is redirected to a relay, where `ticket` identifies it.
     pub fn assign(&mut self, stream: u64, ticket: u64, record: T, now: Instant) {
         let Some(relay) = self.by_stream.get_mut(&stream) else { return };
-        relay.followers.retain(|_, follower| follower.awaited_since.is_none_or(|since| now < since + ARRIVAL_TIMEOUT));
-        relay.followers.insert(ticket, Relayed { record, awaited_since: Some(now) });
+        relay.followers.retain(|_, follower| follower.redirected_at.is_none_or(|since| now < since + ARRIVAL_TIMEOUT));
+        relay.followers.insert(ticket, Relayed { record, redirected_at: Some(now) });
     }
 
     /// The record of a follower whose message a relay has forwarded. The follower now counts as arrived.
     pub fn arrived(&mut self, stream: u64, ticket: u64) -> Option<&mut T> {
         let follower = self.by_stream.get_mut(&stream)?.followers.get_mut(&ticket)?;
-        follower.awaited_since = None;
+        follower.redirected_at = None;
         Some(&mut follower.record)
     }
 

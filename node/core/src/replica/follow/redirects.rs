@@ -19,7 +19,7 @@ pub(super) struct Redirect<N> {
     leader: N,
     relay: N,
     /// A version that the leader has announced and this peer lacks, with the time of the announcement.
-    awaited: Option<(SnapshotId, Instant)>,
+    lacking: Option<(SnapshotId, Instant)>,
 }
 
 impl<N: PartialEq> Redirect<N> {
@@ -31,10 +31,10 @@ impl<N: PartialEq> Redirect<N> {
     /// The time since which this peer has lacked a version that the leader has announced. Other members' announcements
     /// do not count, so that a liar cannot drive every follower back to the leader.
     pub(super) fn behind_since(&mut self, held: SnapshotId, sources: &Sources<'_, N>, now: Instant) -> Option<Instant> {
-        self.awaited.take_if(|(head, _)| *head <= held);
+        self.lacking.take_if(|(head, _)| *head <= held);
         let announced = sources.peers.iter().find(|(node, head)| **node == self.leader && *head > held);
-        self.awaited = self.awaited.or(announced.map(|(_, head)| (*head, now)));
-        self.awaited.map(|(_, since)| since)
+        self.lacking = self.lacking.or(announced.map(|(_, head)| (*head, now)));
+        self.lacking.map(|(_, since)| since)
     }
 }
 
@@ -54,7 +54,7 @@ impl<N> Default for Redirects<N> {
 
 impl<N: PartialEq> Redirects<N> {
     pub(super) fn set(&mut self, leader: N, relay: N) {
-        self.next = Some(Redirect { leader, relay, awaited: None });
+        self.next = Some(Redirect { leader, relay, lacking: None });
     }
 
     /// The relay to follow next.
