@@ -9,9 +9,12 @@ use crate::snapshot::SnapshotId;
 pub(super) const RELAY_LAG: Duration = Duration::from_secs(1);
 /// A relay's stream that fails sooner than this counts towards [`MAX_FAILURES`].
 const STABLE_AFTER: Duration = Duration::from_secs(10);
-/// After this many failed redirects in a row, the follower stays with the leader for [`DIRECT_FOR`].
+/// From this many failed redirects in a row on, the follower stays with the leader for a while.
 const MAX_FAILURES: u32 = 2;
-pub(super) const DIRECT_FOR: Duration = Duration::from_secs(60);
+/// The first stay, which doubles with each further failure. It is short, because a peer that has just started is
+/// redirected before gossip has told it of its relay.
+const MIN_STAY: Duration = Duration::from_secs(1);
+const MAX_STAY: Duration = Duration::from_secs(60);
 
 /// The leader's request to follow a relay.
 #[derive(Clone, Debug)]
@@ -82,9 +85,9 @@ impl<N: PartialEq> Redirects<N> {
     }
 
     fn fail(&mut self, now: Instant) {
-        self.failures += 1;
-        if self.failures >= MAX_FAILURES {
-            self.declined_until = Some(now + DIRECT_FOR);
+        self.failures = self.failures.saturating_add(1);
+        if let Some(doublings) = self.failures.checked_sub(MAX_FAILURES) {
+            self.declined_until = Some(now + MIN_STAY.saturating_mul(1 << doublings.min(10)).min(MAX_STAY));
         }
     }
 }

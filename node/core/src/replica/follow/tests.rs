@@ -253,10 +253,25 @@ fn only_the_leader_can_take_a_follower_from_its_relay() {
 fn a_follower_that_relays_keep_failing_stays_with_the_leader() {
     let now = Instant::now();
     let mut follow = Follow::default();
-    for declined in [None, Some(now + redirects::DIRECT_FOR)] {
+    for seconds in [0, 1, 2, 4, 8, 16, 32, 60, 60] {
         redirect(&mut follow, now);
         follow.ended(SyncEnd::Broken, now, 0);
         assert_eq!(follow.pick(&own(5), &announcing(5, 5), now, 0), Some("a"));
-        assert_eq!(follow.declines_redirects_until(), declined);
+        assert_eq!(follow.declines_redirects_until().unwrap_or(now), now + Duration::from_secs(seconds));
     }
+}
+
+#[test]
+fn a_follower_that_has_not_heard_of_its_relay_yet_tries_again_soon() {
+    let now = Instant::now();
+    let only_the_leader = Sources { leader: Some(&"a"), peers: vec![(&"a", own(5).id)] };
+    let mut follow = Follow::default();
+    follow.begin("a", now);
+    for _ in 0..2 {
+        follow.redirected("b");
+        follow.ended(SyncEnd::Switched, now, 0);
+        assert_eq!(follow.pick(&own(5), &only_the_leader, now, 0), Some("a"));
+        follow.begin("a", now);
+    }
+    assert_eq!(follow.declines_redirects_until(), Some(now + Duration::from_secs(1)));
 }
