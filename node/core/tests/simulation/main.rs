@@ -43,8 +43,14 @@ const CONVERGES: [u64; 2] = [15_000_000, 75_000_000];
 /// From an edit in a healthy mesh until all have it.
 const EDIT_CONVERGES: [u64; 2] = [1_500_000, 15_000_000];
 
-/// From the time that all peers have an edit until the leader knows that.
-const ACKS_ARRIVE: u64 = 2_000_000;
+/// A reconciler that crashes on a poisoned resource adds the wait for its lease to a time limit.
+const CRASH_DELAY: u64 = 3_000_000;
+/// Each of three reconcilers may crash four times before it quarantines a large change.
+const MAX_CRASHES: u64 = 12;
+
+/// From the time that all peers have an edit until the leader knows that. A follower that has lost a packet gets the edit
+/// from another peer, and returns to the leader after 5 s.
+const ACKS_ARRIVE: u64 = 7_000_000;
 
 /// The number of seeds with a member that keeps claiming to be far ahead but delivers nothing.
 const SILENT_SEEDS: u64 = 12;
@@ -145,8 +151,9 @@ fn run_for(world: &mut World, time: u64) {
 }
 
 fn until_all_agree(world: &mut World, within: u64) -> u64 {
-    let begun = world.now;
+    let (begun, crashes) = (world.now, world.reconciler_crashes);
     while !world.agree() {
+        let within = within + (world.reconciler_crashes - crashes).min(MAX_CRASHES) * CRASH_DELAY;
         if world.now - begun > within {
             let held: Vec<String> = world.peers.iter().map(|peer| peer.held().to_string()).collect();
             world.broken(&format!("no agreement within {} ms: {}", within / 1000, held.join(" ")));

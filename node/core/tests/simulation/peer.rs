@@ -429,6 +429,7 @@ impl World {
         }
         if poisoned {
             self.note(|| format!("peer {node} applies poison in {id}"));
+            self.reconciler_crashes += u64::from(self.peers[node].reconciler);
             self.die(node, false);
             let after = self.rng.between(100_000, 500_000);
             self.at(after, Event::Start(node));

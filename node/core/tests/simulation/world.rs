@@ -87,6 +87,8 @@ pub struct World {
     loud: bool,
     pub applies: u64,
     pub redirects: u64,
+    /// Those on a poisoned resource.
+    pub reconciler_crashes: u64,
 }
 
 impl World {
@@ -117,6 +119,7 @@ impl World {
             loud: std::env::var_os("MESHGATE_SIM_TRACE").is_some(),
             applies: 0,
             redirects: 0,
+            reconciler_crashes: 0,
         }
     }
 
