@@ -1,9 +1,10 @@
 //! The leader's record of its latest revisions, and of when each became live on each node.
 
-use std::collections::VecDeque;
+use std::collections::{HashMap, VecDeque};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use meshgate_control::status_store::{MAX_PUBLICATIONS, Publication};
+use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_replica::replicate::RequiredAcks;
@@ -31,24 +32,30 @@ const BUCKETS: [f64; 14] = [0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25,
 
 /// The revisions of this process's current or last term.
 pub(super) struct EditLog {
-    /// Oldest first.
-    edits: Mutex<VecDeque<Edit>>,
+    state: Mutex<State>,
     pub propagation: Histogram,
+}
+
+#[derive(Default)]
+struct State {
+    /// Oldest first.
+    edits: VecDeque<Edit>,
+    /// The revisions that each node does not serve yet, oldest first. They are kept by node, so that the work for an
+    /// update does not grow with the number of revisions by which nodes lag.
+    lacking: HashMap<NodeName, VecDeque<SnapshotId>>,
 }
 
 struct Edit {
     publication: Publication,
     /// The nodes on which it is live, with the time that each took.
     live: Vec<(NodeName, Duration)>,
-    /// The other nodes that were expected when it was published.
-    waiting: Vec<NodeName>,
     /// Whether the histogram has counted it.
     counted: bool,
 }
 
 impl EditLog {
     pub(super) fn new() -> Self {
-        EditLog { edits: Mutex::default(), propagation: Histogram::new(BUCKETS) }
+        EditLog { state: Mutex::default(), propagation: Histogram::new(BUCKETS) }
     }
 
     /// Records revisions and acknowledgements until [`Phase::Cut`].
@@ -63,7 +70,7 @@ impl EditLog {
                 () = drain.reached(Phase::Cut) => return,
             }
             pending = service.leader.term().is_some() && {
-                let last = self.edits.lock().back().map(|edit| edit.publication.head).unwrap_or_default();
+                let last = self.state.lock().edits.back().map(|edit| edit.publication.head).unwrap_or_default();
                 let new = service.leader.book().publications_after(last);
                 self.update(new, &service.required_acks(false), Instant::now())
             };
@@ -72,18 +79,13 @@ impl EditLog {
 
     /// Adds revisions and records acknowledgements. Returns whether the histogram still waits for a revision.
     fn update(&self, new: Vec<Publication>, required: &RequiredAcks, now: Instant) -> bool {
-        let mut edits = self.edits.lock();
-        for publication in new {
-            if edits.back().is_some_and(|last| last.publication.head.epoch != publication.head.epoch) {
-                edits.clear();
-            }
-            let waiting = required.peers.keys().cloned().collect();
-            edits.push_back(Edit { publication, live: Vec::new(), waiting, counted: false });
-        }
+        let state = &mut *self.state.lock();
+        new.into_iter().for_each(|publication| state.add(publication, required));
+        let oldest_awaited = state.acknowledge(required);
+        let edits = &mut state.edits;
         let surplus = edits.len().saturating_sub(MAX_PUBLICATIONS);
         for (position, edit) in edits.iter_mut().enumerate() {
-            edit.acknowledge(required);
-            if let Some(took) = edit.finish(required, now, position < surplus) {
+            if let Some(took) = edit.finish(oldest_awaited, now, position < surplus) {
                 self.propagation.observe(took.as_secs_f64());
             }
         }
@@ -97,33 +99,61 @@ impl EditLog {
 
     /// The latest revisions of an epoch, newest first.
     pub(super) fn list(&self, epoch: u64) -> pb::ListEditsResponse {
-        let edits = self.edits.lock();
-        let nodes = edits.back().map_or(0, |edit| edit.live.len() + edit.waiting.len());
+        let state = self.state.lock();
+        let nodes = state.edits.back().map_or(0, |edit| edit.live.len() + state.waiting_for(edit).count());
         let listed = (MAX_LISTED_ARRIVALS / nodes.max(1)).clamp(1, MAX_LISTED_EDITS);
-        let latest = edits.iter().rev().filter(|edit| edit.publication.head.epoch == epoch).take(listed);
-        pb::ListEditsResponse { edits: latest.map(Edit::to_proto).collect() }
+        let latest = state.edits.iter().rev().filter(|edit| edit.publication.head.epoch == epoch).take(listed);
+        pb::ListEditsResponse { edits: latest.map(|edit| edit.to_proto(state.waiting_for(edit))).collect() }
+    }
+}
+
+impl State {
+    fn add(&mut self, publication: Publication, required: &RequiredAcks) {
+        if self.edits.back().is_some_and(|last| last.publication.head.epoch != publication.head.epoch) {
+            *self = State::default();
+        }
+        for node in required.peers.keys() {
+            self.lacking.entry(node.clone()).or_default().push_back(publication.head);
+        }
+        self.edits.push_back(Edit { publication, live: Vec::new(), counted: false });
+    }
+
+    /// Records on which nodes the revisions have become live. Returns the oldest revision that a required node lacks, so
+    /// a node that has died meanwhile is not waited for.
+    fn acknowledge(&mut self, required: &RequiredAcks) -> Option<SnapshotId> {
+        let State { edits, lacking } = self;
+        let oldest_kept = edits.front().map(|edit| edit.publication.head).unwrap_or_default();
+        let mut awaited = Vec::new();
+        lacking.retain(|node, heads| {
+            heads.drain(..heads.partition_point(|head| *head < oldest_kept));
+            let Some(follower) = required.peers.get(node) else { return !heads.is_empty() };
+            if let Some((live, acked_at)) = follower.as_ref().and_then(|it| Some((it.ack.live, it.acked_at?))) {
+                for head in heads.drain(..heads.partition_point(|head| *head <= live)) {
+                    let position = edits.partition_point(|edit| edit.publication.head < head);
+                    let Some(edit) = edits.get_mut(position) else { continue };
+                    edit.live.push((node.clone(), acked_at.saturating_duration_since(edit.publication.at)));
+                }
+            }
+            awaited.extend(heads.front().copied());
+            !heads.is_empty()
+        });
+        awaited.into_iter().min()
+    }
+
+    /// The nodes that were expected when a revision was published, and do not serve it yet.
+    fn waiting_for(&self, edit: &Edit) -> impl Iterator<Item = &NodeName> {
+        let head = edit.publication.head;
+        self.lacking.iter().filter(move |(_, heads)| heads.binary_search(&head).is_ok()).map(|(node, _)| node)
     }
 }
 
 impl Edit {
-    /// Moves the nodes that serve this revision or a later one to `live`.
-    fn acknowledge(&mut self, required: &RequiredAcks) {
-        let (head, published) = (self.publication.head, self.publication.at);
-        self.waiting.retain(|node| {
-            let follower = required.peers.get(node).and_then(Option::as_ref);
-            let acked_at = follower.filter(|follower| follower.ack.live >= head).and_then(|follower| follower.acked_at);
-            self.live.extend(acked_at.map(|at| (node.clone(), at.saturating_duration_since(published))));
-            acked_at.is_none()
-        });
-    }
-
-    /// Returns the propagation time, once: when no node is left to wait for, after the timeout, or on eviction. A node
-    /// that has died meanwhile is not waited for.
-    fn finish(&mut self, required: &RequiredAcks, now: Instant, evicted: bool) -> Option<Duration> {
+    /// Returns the propagation time, once: when no node is left to wait for, after the timeout, or on eviction.
+    fn finish(&mut self, oldest_awaited: Option<SnapshotId>, now: Instant, evicted: bool) -> Option<Duration> {
         if self.counted {
             return None;
         }
-        if self.waiting.iter().any(|node| required.peers.contains_key(node)) {
+        if oldest_awaited.is_some_and(|oldest| oldest <= self.publication.head) {
             let age = now.saturating_duration_since(self.publication.at);
             self.counted = evicted || age > PROPAGATION_TIMEOUT;
             return self.counted.then_some(age);
@@ -132,14 +162,14 @@ impl Edit {
         self.live.iter().map(|(_, took)| *took).max()
     }
 
-    fn to_proto(&self) -> pb::Edit {
+    fn to_proto<'a>(&self, waiting: impl Iterator<Item = &'a NodeName>) -> pb::Edit {
         let arrival = |node: &NodeName, took: Option<Duration>| pb::EditArrival {
             node: node.to_string(),
             live: took.is_some(),
             after_ms: took.unwrap_or_default().as_secs_f64() * 1e3,
         };
         let live = self.live.iter().map(|(node, took)| arrival(node, Some(*took)));
-        let mut arrivals: Vec<_> = live.chain(self.waiting.iter().map(|node| arrival(node, None))).collect();
+        let mut arrivals: Vec<_> = live.chain(waiting.map(|node| arrival(node, None))).collect();
         arrivals.sort_by(|a, b| a.node.cmp(&b.node));
         pb::Edit {
             head: Some(head_to_proto(self.publication.head)),
@@ -158,7 +188,6 @@ pub(super) fn unix_ms(time: SystemTime) -> i64 {
 
 #[cfg(test)]
 mod tests {
-    use meshgate_core::snapshot::SnapshotId;
     use meshgate_identity::InstanceId;
     use meshgate_replica::replicate::{Ack, Follower};
 
@@ -215,7 +244,7 @@ mod tests {
         let names = Vec::from_iter((0..5000).map(|number| number.to_string()));
         let all = required(&Vec::from_iter(names.iter().map(|name| (name.as_str(), 40, start))));
         log.update((1..=40).map(|rev| publication(1, rev, start)).collect(), &all, start);
-        assert_eq!(log.edits.lock().len(), MAX_LISTED_EDITS);
+        assert_eq!(log.state.lock().edits.len(), MAX_LISTED_EDITS);
         assert_eq!(histogram(&log, "count"), 40.0);
         assert_eq!(Vec::from_iter(log.list(1).edits.iter().map(|edit| edit.arrivals.len())), [5000; 4]);
     }
@@ -225,10 +254,12 @@ mod tests {
         let (log, start) = (EditLog::new(), Instant::now());
         let stuck = required(&[("a", 0, start)]);
         assert!(log.update((1..=300).map(|rev| publication(1, rev, start)).collect(), &stuck, start));
-        assert_eq!(log.edits.lock().len(), MAX_PUBLICATIONS);
+        assert_eq!(log.state.lock().edits.len(), MAX_PUBLICATIONS);
         assert_eq!(log.list(1).edits.len(), MAX_LISTED_EDITS);
         assert!(!log.update(Vec::new(), &stuck, start + PROPAGATION_TIMEOUT + MS));
         assert_eq!(histogram(&log, "count"), 300.0);
+        log.update(Vec::new(), &stuck, start);
+        assert_eq!(log.state.lock().lacking["a"].len(), MAX_LISTED_EDITS);
         log.update(vec![publication(2, 301, start)], &stuck, start);
         assert_eq!((log.list(1).edits.len(), log.list(2).edits.len()), (0, 1));
     }
