@@ -289,7 +289,7 @@ impl World {
 
     /// Sends a follower what it is missing, for as long as it keeps reading.
     pub fn serve(&mut self, id: u64) {
-        let now = self.now;
+        let (now, prefers_relay) = (self.now, self.rng.chance(500));
         let Some(stream) = self.streams.get(&id).filter(|stream| !stream.server_gone) else { return };
         let server = stream.server;
         let Some(serving) = stream.serving else { return };
@@ -312,6 +312,8 @@ impl World {
                     self.announce(id);
                 }
             }
+            // The leader leaves the delta to a relay whose log it knows to reach back far enough.
+            Serve::Delta if prefers_relay && self.redirect(id) => {}
             Serve::Delta => match self.delta(server, serving.sent()) {
                 Some(frame) => {
                     if let Some(serving) = self.streams.get_mut(&id).and_then(|stream| stream.serving.as_mut()) {

@@ -5,6 +5,7 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
 
 use meshgate_core::snapshot::{Key, SnapshotId};
 use meshgate_proto::replication as pb;
@@ -15,6 +16,10 @@ use super::packing::{self, Base};
 
 /// Maximum commits that are kept whole.
 const MAX_RECENT: usize = 8;
+/// Maximum merged deltas that are kept for further followers. After a failover, most followers have one of a few versions.
+const MAX_MERGED: usize = 8;
+/// How long a merged delta serves further followers. It is short, because a later commit may remove what crashes them.
+const REUSE_FOR: Duration = Duration::from_secs(1);
 /// Maximum memory for the keys of the logged commits.
 const MAX_KEY_BYTES: usize = 4 * 1024 * 1024;
 /// The approximate memory for a commit or a key in the log, besides its text.
@@ -44,6 +49,11 @@ impl Delta {
         self.packed.get_or_init(|| packing::pack(&self.commit, self.base.as_ref())).clone()
     }
 
+    /// Whether the signer of `head` has signed it. A follower may refuse an earlier epoch or an earlier CA.
+    pub(super) fn has_signer_of(&self, head: &SignedHeader) -> bool {
+        self.commit.head.leader_certificate() == head.leader_certificate()
+    }
+
     fn memory(&self) -> usize {
         self.bytes + self.base.as_ref().map_or(0, Base::bytes)
     }
@@ -69,6 +79,10 @@ struct Commits {
     keys: VecDeque<ChangedKeys>,
     key_bytes: usize,
     recent: VecDeque<Arc<Delta>>,
+    /// The last deltas that were merged, with the time of that.
+    merged: VecDeque<(Arc<Delta>, Instant)>,
+    /// The newest version from which a delta has turned out too large.
+    too_old: Option<SnapshotId>,
 }
 
 /// The log. The replica writes it, and the sessions of the followers read it.
@@ -90,6 +104,7 @@ impl DeltaLog {
         if log.keys.back().is_some_and(|last| last.head != commit.base) {
             *log = Commits::default();
         }
+        log.merged.retain(|(_, made)| made.elapsed() < REUSE_FOR);
         log.key_bytes += changed.memory();
         log.keys.push_back(changed);
         while log.key_bytes > MAX_KEY_BYTES {
@@ -107,14 +122,20 @@ impl DeltaLog {
         self.0.lock().recent.iter().rfind(|delta| delta.commit.base == held).cloned()
     }
 
-    /// One delta from `held` to the state of `head` and `snapshot`. Returns `None` if the commits in between are not all
-    /// logged, or change too much.
+    /// One delta from `held` to the state of `head` and `snapshot`, or to a slightly earlier one if another follower has
+    /// just needed that. Returns `None` if the commits in between are not all logged, or change too much.
     pub(super) fn since(&self, held: SnapshotId, head: &SignedHeader, snapshot: &Snapshot) -> Option<Arc<Delta>> {
-        if let Some(only) = self.after(held).filter(|delta| delta.commit.head.id() == head.id()) {
-            return Some(only);
-        }
         let keys: BTreeSet<Key> = {
             let log = self.0.lock();
+            let last = log.recent.iter().filter(|delta| delta.commit.head.id() == head.id());
+            let merged = log.merged.iter().filter(|(_, made)| made.elapsed() < REUSE_FOR).map(|(delta, _)| delta);
+            let fits = |delta: &&Arc<Delta>| delta.commit.base == held && delta.has_signer_of(head);
+            if let Some(kept) = last.chain(merged).find(fits) {
+                return Some(Arc::clone(kept));
+            }
+            if Some(held) <= log.too_old {
+                return None;
+            }
             let first = log.keys.binary_search_by_key(&held, |commit| commit.base).ok()?;
             let last =
                 log.keys.binary_search_by_key(&head.id(), |commit| commit.head).ok().filter(|it| *it >= first)?;
@@ -122,7 +143,15 @@ impl DeltaLog {
         };
         let current = |key: Key| LeafChange { value: snapshot.get(&key).map(|leaf| leaf.value.clone()), key };
         let commit = Commit { head: head.clone(), base: held, changes: keys.into_iter().map(current).collect() };
-        Some(Delta::new(Arc::new(commit), None)).filter(|delta| delta.bytes <= MAX_DELTA_BYTES)
+        let delta = Delta::new(Arc::new(commit), None);
+        let log = &mut *self.0.lock();
+        if delta.bytes > MAX_DELTA_BYTES {
+            log.too_old = log.too_old.max(Some(held));
+            return None;
+        }
+        log.merged.truncate(MAX_MERGED - 1);
+        log.merged.push_front((Arc::clone(&delta), Instant::now()));
+        Some(delta)
     }
 }
 
@@ -192,6 +221,16 @@ mod tests {
         let after = |held| history.log.after(head(held, 1).id());
         assert!(Arc::ptr_eq(&after(12).unwrap(), &after(12).unwrap()));
         assert!(after(11).is_none());
+    }
+
+    #[test]
+    fn followers_that_are_equally_far_behind_share_a_merged_delta() {
+        let mut history = History::default();
+        (0..20).for_each(|key| history.commit([key], 1, WHOLE));
+        let since = |held| history.log.since(head(held, 1).id(), &head(20, 1), history.states.last().unwrap()).unwrap();
+        assert!(Arc::ptr_eq(&since(3), &since(3)));
+        (0..19).for_each(|held| assert_eq!(since(held).commit.base.rev, held));
+        assert_eq!(history.log.0.lock().merged.len(), MAX_MERGED);
     }
 
     /// With 1,000 nodes, ten pods are replaced each second. That makes ten commits, each with two pods and four slices.

@@ -1,5 +1,6 @@
 //! The leader's side of relays: it redirects followers, and takes their acknowledgements from their relays.
 
+use std::collections::HashMap;
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -21,13 +22,31 @@ const MAX_ZONE: usize = 63;
 /// The relays of this peer, which has any only while followers take it for the leader.
 pub(super) struct RelayTable {
     relays: Mutex<Relays<NodeName, RelayedFollower>>,
+    /// By the relay's stream. It is locked after `relays`.
+    joined: Mutex<HashMap<u64, Joined>>,
     /// The number of relayed followers.
     relayed: Gauge,
 }
 
 impl RelayTable {
     pub(super) fn new(max_relays: usize, relayed: Gauge) -> Self {
-        RelayTable { relays: Mutex::new(Relays::new(max_relays)), relayed }
+        RelayTable { relays: Mutex::new(Relays::new(max_relays)), joined: Mutex::default(), relayed }
+    }
+}
+
+/// The versions at the time when a follower connected.
+#[derive(Clone, Copy)]
+pub(super) struct Joined {
+    /// The follower's.
+    pub(super) held: SnapshotId,
+    /// This peer's.
+    pub(super) head: SnapshotId,
+}
+
+impl Joined {
+    /// Whether the follower's log is known to have a version, from which it can thus send a delta.
+    fn has_logged(self, version: SnapshotId) -> bool {
+        version == self.held || version >= self.head
     }
 }
 
@@ -71,26 +90,25 @@ pub(super) struct Placement<'a> {
     node: &'a NodeName,
     zone: String,
     offered_stream: Option<u64>,
-    /// This peer's version when the follower connected.
-    head: SnapshotId,
+    joined: Joined,
     state: Mutex<State>,
 }
 
 impl<'a> Placement<'a> {
-    pub(super) fn new(table: &'a RelayTable, node: &'a NodeName, hello: &pb::FollowRequest, head: SnapshotId) -> Self {
+    pub(super) fn new(table: &'a RelayTable, node: &'a NodeName, hello: &pb::FollowRequest, joined: Joined) -> Self {
         if let Some(stream) = hello.failed_stream {
             table.relays.lock().report_failure(stream, Instant::now());
         }
         let state = Mutex::new(State { accepts_redirect: hello.accepts_redirect, ..State::default() });
         let zone = hello.zone.chars().take(MAX_ZONE).collect();
-        Placement { table, node, zone, offered_stream: hello.offered_stream, head, state }
+        Placement { table, node, zone, offered_stream: hello.offered_stream, joined, state }
     }
 
     /// Takes the parts of a request that concern relays. `applied` is from its acknowledgement, if it has one.
     pub(super) fn take(&self, request: &pb::FollowRequest, applied: Option<SnapshotId>) {
         let state = &mut *self.state.lock();
         state.accepts_redirect |= request.accepts_redirect;
-        state.has_caught_up |= applied >= Some(self.head);
+        state.has_caught_up |= applied >= Some(self.joined.head);
         let Some(stream) = state.relay else { return };
         let mut relays = self.table.relays.lock();
         if state.has_caught_up {
@@ -103,21 +121,26 @@ impl<'a> Placement<'a> {
     }
 
     /// Makes the follower a relay if one is lacking. Otherwise it returns a redirect if a relay can take the follower,
-    /// which ends the acknowledgements on `session`.
-    pub(super) fn place(&self, session: &FollowerSession) -> Option<pb::Redirect> {
+    /// which ends the acknowledgements on `session`. With `delta_from`, the relay must have that version in its log.
+    pub(super) fn place(&self, session: &FollowerSession, delta_from: Option<SnapshotId>) -> Option<pb::Redirect> {
         let state = &mut *self.state.lock();
         if state.relay.is_some() || self.offered_stream.is_none() && !state.accepts_redirect {
             return None;
         }
         let (mut relays, now) = (self.table.relays.lock(), Instant::now());
         state.relay = self.offered_stream.filter(|stream| relays.accept(*stream, self.node.clone(), &self.zone));
-        if let Some(stream) = state.relay.filter(|_| state.has_caught_up) {
-            relays.set_ready(stream);
-        }
-        if state.relay.is_some() || !state.accepts_redirect {
+        if let Some(stream) = state.relay {
+            self.table.joined.lock().insert(stream, self.joined);
+            if state.has_caught_up {
+                relays.set_ready(stream);
+            }
             return None;
         }
-        let (stream, relay) = relays.choose(self.node, &self.zone, now)?;
+        let (stream, relay) = state.accepts_redirect.then(|| relays.choose(self.node, &self.zone, now))??;
+        let joined = *self.table.joined.lock().get(&stream)?;
+        if delta_from.is_some_and(|version| !joined.has_logged(version)) {
+            return None;
+        }
         let mut redirect = pb::Redirect::default();
         redirect.relay = relay.to_string();
         redirect.stream = stream;
@@ -134,7 +157,9 @@ impl<'a> Placement<'a> {
 impl Drop for Placement<'_> {
     fn drop(&mut self) {
         if let Some(stream) = self.state.get_mut().relay {
-            self.table.relays.lock().remove(stream);
+            let mut relays = self.table.relays.lock();
+            relays.remove(stream);
+            self.table.joined.lock().remove(&stream);
         }
     }
 }

@@ -17,7 +17,7 @@ use tonic::Status;
 
 use super::delta_log::Delta;
 use super::frames::{self, Hello};
-use super::placement::Placement;
+use super::placement::{Joined, Placement};
 use super::registry::FollowerSession;
 use super::server::MeshService;
 use super::transfer::{self, Compressed};
@@ -75,7 +75,12 @@ impl SyncSession {
         tracing::info!(node = %self.node, instance = %hello.instance, held = %hello.held, "a follower connected");
         let link = Link {
             follower: self.shared.registry.open(self.node.clone(), hello.instance, hello.fence),
-            placement: Placement::new(&self.shared.relays, &self.node, &first, self.head()),
+            placement: Placement::new(
+                &self.shared.relays,
+                &self.node,
+                &first,
+                Joined { held: hello.held, head: self.head() },
+            ),
             uplink,
             resend: Notify::new(),
         };
@@ -106,13 +111,17 @@ impl SyncSession {
             kept.take_if(|snapshot| snapshot.is_old());
             let now = applied.borrow_and_update().clone();
             let next = now.as_ref().map_or(Serve::Nothing, |now| serving.next(now.id()));
+            // After a failover, all followers need a large delta at once. Their relays send it if they can.
+            if let Some(redirect) = link.placement.place(&link.follower, Some(serving.sent())) {
+                return self.redirect(redirect).await;
+            }
             let delta =
                 now.filter(|_| next == Serve::Delta).and_then(|now| self.delta(serving.sent(), &now, is_current));
             if let Some(delta) = delta {
                 serving.has(self.send_delta(delta, &mut tick).await?);
                 tick.reset();
-            } else if let Some(redirect) = link.placement.place(&link.follower) {
-                // The delta came first, because a relay's log may be too short for it. A relay can send a full snapshot.
+            } else if let Some(redirect) = link.placement.place(&link.follower, None) {
+                // Any relay can send a full snapshot.
                 return self.redirect(redirect).await;
             } else if next != Serve::Nothing {
                 serving.has(kept.insert(self.send_snapshot(serving.sent(), &mut tick).await?).head.id());
@@ -133,9 +142,7 @@ impl SyncSession {
     /// A follower that `was_current` on this stream gets recent commits one by one, so that its own log has every version
     /// at which others may turn to it. Any other skips to the newest, because an earlier one may be what crashed it.
     fn delta(&self, held: SnapshotId, now: &Applied, was_current: bool) -> Option<Arc<Delta>> {
-        // A follower may refuse an earlier epoch or an earlier CA.
-        let has_current_signer = |it: &Delta| it.commit.head.leader_certificate() == now.head.leader_certificate();
-        let next = self.shared.log.after(held).filter(|delta| was_current && has_current_signer(delta));
+        let next = self.shared.log.after(held).filter(|delta| was_current && delta.has_signer_of(&now.head));
         next.or_else(|| self.shared.log.since(held, &now.head, &now.snapshot))
     }
 
