@@ -12,7 +12,7 @@ from testkit.peers import SYNC_PORT
 from testkit.process import output
 
 CORES = sorted(os.sched_getaffinity(0))
-LEADER_CORE, OTHER_CORES = CORES[-1], CORES[:-1]
+HIGHEST_PRIORITY = -20
 RULES = f"""
 table ip bench {{
   counter replication {{}}
@@ -43,15 +43,19 @@ def replication_bytes() -> int:
     return json.loads(output(["nft", "--json", "list", "counter", "ip", "bench", "replication"]))["nftables"][1]["counter"]["bytes"]
 
 
-def isolate(leader: int) -> None:
-    """Gives the leader a core of its own. Every other process of the PID namespace shares the remaining cores."""
-    for task in Path("/proc").glob("[0-9]*/task/*"):
+def favor(leader: int) -> None:
+    """Confines the leader to one core, where it comes first. The other processes may use the time that it leaves."""
+    # A kernel that groups processes by session compares the priorities of the groups.
+    if (group := Path(f"/proc/{leader}/autogroup")).exists():
+        group.write_text(str(HIGHEST_PRIORITY))
+    for task in Path(f"/proc/{leader}/task").iterdir():
         with contextlib.suppress(ProcessLookupError):
-            os.sched_setaffinity(int(task.name), [LEADER_CORE] if task.parts[2] == str(leader) else OTHER_CORES)
+            os.sched_setaffinity(int(task.name), CORES[-1:])
+            os.setpriority(os.PRIO_PROCESS, int(task.name), HIGHEST_PRIORITY)
 
 
 def idle_seconds() -> float:
-    """The time so far in which the remaining cores had no work, on average."""
+    """The time so far in which the cores had no work, on average."""
     lines = (line.split() for line in Path("/proc/stat").read_text().splitlines())
-    ticks = sum(int(fields[4]) for fields in lines if fields[0] in {f"cpu{core}" for core in OTHER_CORES})
-    return ticks / os.sysconf("SC_CLK_TCK") / len(OTHER_CORES)
+    ticks = sum(int(fields[4]) for fields in lines if fields[0] in {f"cpu{core}" for core in CORES})
+    return ticks / os.sysconf("SC_CLK_TCK") / len(CORES)

@@ -56,7 +56,7 @@ def parse_options() -> argparse.Namespace:
         parser.error(f"--nodes must be at least {MIN_NODES}, --gateways at least 1, and their sum at most {shapes.MAX_NODES}")
     if options.churn < 0 or options.seconds < 1:
         parser.error("--churn must be at least 0, and --seconds at least 1")
-    if not machine.OTHER_CORES:
+    if len(machine.CORES) < 2:
         parser.error("this benchmark needs two cores")
     if (files := raise_open_files()) < options.nodes + SPARE_DESCRIPTORS:
         parser.error(f"the limit of {files} open files is too low for --nodes {options.nodes}")

@@ -83,5 +83,5 @@ def measure(site: Site, scenario: Callable[[], None], replacements_per_second: f
         "streams opened by light followers": followers["streams"],
         "a gateway's CPU time, % of a core": (after.cpu[gateway] - before.cpu[gateway]) / seconds * 100,
         "a gateway's peak memory, MiB": gateway.memory("VmHWM") / 2**20,
-        "idle time of the other cores, %": (after.idle_seconds - before.idle_seconds) / seconds * 100,
+        "idle time of the machine, %": (after.idle_seconds - before.idle_seconds) / seconds * 100,
     }

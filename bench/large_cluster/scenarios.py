@@ -48,7 +48,7 @@ def failover(site: Site, seconds: float) -> None:
     assert site.standby, "only one failover is possible"
     site.leader.kill()
     site.leader, site.standby = site.standby, None
-    machine.isolate(site.leader.pid)
+    machine.favor(site.leader.pid)
     wait_until("become the leader", site.leader.is_leader, [site.leader], EDIT_SECONDS, 0.2)
     site.epoch += 1
     site.followers.follow(site.leader, site.gateways)

@@ -129,5 +129,5 @@ def start(server: ApiServer, followers_program: Path, nodes: int, gateways: int)
         followers.follow(leader, real)
         followers.start_nodes(range(nodes))
         site.edit()
-        machine.isolate(leader.pid)
+        machine.favor(leader.pid)
         yield site

@@ -19,7 +19,7 @@ use meshgate_proto::replication::{Ack, FollowRequest, FollowResponse, Hello, Red
 use meshgate_wire::{AckSeal, SignedHeader, head_id_to_proto};
 use parking_lot::Mutex;
 use serde::Deserialize;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
@@ -27,6 +27,8 @@ use tonic::transport::{Channel, Endpoint};
 
 /// How long a gateway waits for a connection, and then for its stream to be accepted.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(2);
+/// Bounds the streams that are being opened. One process cannot make thousands of handshakes within their timeout.
+static OPENING: Semaphore = Semaphore::const_new(64);
 /// Capacity of the queue of requests to the source.
 const REQUESTS: usize = 4;
 
@@ -122,6 +124,7 @@ impl Follower {
         instance: u64,
         redirect: Option<Redirect>,
     ) -> anyhow::Result<Redirect> {
+        let turn = OPENING.acquire().await?;
         let mut client = timeout(OPEN_TIMEOUT, self.connect(source)).await??;
         let (requests, stream) = mpsc::channel(REQUESTS);
         let mut seal = redirect.as_ref().and_then(AckSeal::new);
@@ -131,6 +134,7 @@ impl Follower {
         hello.sealed = seal.as_mut().map(|seal| seal.seal(None));
         requests.send(hello).await?;
         let mut frames = timeout(OPEN_TIMEOUT, client.follow(ReceiverStream::new(stream))).await??.into_inner();
+        drop(turn);
         self.counts.streams.fetch_add(1, Ordering::Relaxed);
         loop {
             requests.send(self.ack(seal.as_mut())).await?;
