@@ -10,6 +10,10 @@ from inpod import objects, server
 from inpod.check import TRANSPORTS, Call, Run, check, direct, machine
 from inpod.client import Protocol
 from inpod.pod import FAMILIES, Pod
+from testkit.peers import SYNC_PORT
+
+# A gateway's list of outside addresses counts only if it is this much younger than the new pod's peer, and than any check without a leader.
+LIST_COUNTS_AFTER_SECONDS = 16
 
 
 @contextlib.contextmanager
@@ -231,6 +235,29 @@ def lagging_client(run: Run) -> None:
         run.wire.forget()
         run.becomes("calls to it", direct(caller, pod), "encrypted")
         run.equal("the client's plain packets", run.wire.sent_by({*caller.addresses}), [])
+
+
+@check()
+def lagging_bystander(run: Run) -> None:
+    """Without podCIDRs, a strict pod waits for a peer that cannot be told only if that peer's pods have dialled its address."""
+    caller = run.pods["vault/far"]
+    time.sleep(LIST_COUNTS_AFTER_SECONDS)
+    with scheduled(run, "vault/unused", 0) as unused, scheduled(run, "vault/dialled", 0) as dialled, ThreadPoolExecutor() as pool:
+        # The last dial makes the list. Until the plugin has run, the pod is a machine for the mesh.
+        with machine(run, 243) as database:
+            run.problems(direct(caller, dialled), "refused", 1)
+            run.expect("to a machine", direct(caller, database), "plain")
+        with run.cluster.cut(f"tcp sport {SYNC_PORT}"):
+            run.broke("cut off the replication of the caller's peer, which gossip still sees alive")
+            start(run, unused)
+            run.wire.forget()
+            must_wait(run, "to the pod at the unused address", caller, unused)
+            plugin = pool.submit(dialled.run_plugin)
+            time.sleep(3)
+            run.must("the pod at the dialled address waits", not plugin.done() or plugin.result(), "it has started")
+        plugin.result()
+        run.eventually("with the peer back, the plugin succeeds", dialled.run_plugin)
+        run.becomes("calls to both", direct(caller, unused) + direct(caller, dialled), "encrypted")
 
 
 @check()

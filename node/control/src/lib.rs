@@ -50,7 +50,7 @@ use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tracing::warn;
 
 use self::claims::Inbox;
-pub use self::claims::Progress;
+pub use self::claims::{Harmless, Progress};
 #[doc(hidden)]
 pub use self::compat::leader::LeaderView;
 use self::elect::Term;
@@ -79,8 +79,8 @@ pub trait ReplicaView: Send + Sync {
     fn head(&self) -> SnapshotId;
     /// The newest head that any live peer announces, including this one. It is unverified, so only a hint.
     fn newest(&self) -> SnapshotId;
-    /// The number of peers that follow this one, directly or through a relay.
-    fn followers(&self) -> usize {
+    /// The number of peers that get this one's commits, directly or from another peer.
+    fn mesh_size(&self) -> usize {
         0
     }
     /// Whether the replica is known to have refused no commit since its last applied head. It is then only slow if it
@@ -212,11 +212,10 @@ impl LeaderHandle {
         progress.wait_for(Option::is_some).await.ok()?.clone()
     }
 
-    /// The oldest version that a gateway may hold while the enrolled pods among `sandboxes` start on `node`, without
-    /// sending them plain text from strict pods. `None` if only the current version will do. Call it after
-    /// [`LeaderHandle::catch_up`].
-    pub fn oldest_safe_head(&self, node: &str, sandboxes: &[Sandbox]) -> Option<SnapshotId> {
-        self.claims.published.oldest_safe_head(node, sandboxes)
+    /// Which gateways may lack the enrolled pods among `sandboxes` while these start on `node`, without sending them
+    /// plain text from strict pods. `None` if all need the current version. Call it after [`LeaderHandle::catch_up`].
+    pub fn harmless(&self, node: &str, sandboxes: &[Sandbox]) -> Option<Harmless> {
+        self.claims.published.harmless(node, sandboxes)
     }
 
     fn wake(&self) {

@@ -439,7 +439,7 @@ impl LeaderSession<'_> {
         if !self.term.holds() {
             return Err(anyhow!("the term of epoch {} ended before head {head} was sent", self.term.epoch));
         }
-        self.pace.record(self.config.replica.followers(), Instant::now());
+        self.pace.record(self.config.replica.mesh_size(), Instant::now());
         self.store.record_publication(head, &changed);
         self.node_sets.record_commit(self.store, head, &changed);
         self.config.commits.blocking_send(commit).map_err(|_| anyhow!("this peer's replica is gone"))?;

@@ -219,8 +219,8 @@ impl ReplicaView for LocalReplicaView {
         views::newest(&self.members.borrow()).max(self.head())
     }
 
-    fn followers(&self) -> usize {
-        self.followers.connected()
+    fn mesh_size(&self) -> usize {
+        views::mesh_size(&self.followers, &self.members.borrow())
     }
 
     fn accepts_commits(&self) -> bool {

@@ -234,8 +234,8 @@ impl<'a> Base<'a> {
         tasks: &mut Tasks,
     ) {
         let Some(proxy) = proxy else { return };
-        let client =
-            new_pods::Client { proxy, caller: mesh.caller.clone(), members, applied: mesh.replica.applied.clone() };
+        let (instance, applied) = (self.member.identity.instance(), mesh.replica.applied.clone());
+        let client = new_pods::Client { proxy, instance, caller: mesh.caller.clone(), members, applied };
         let running = new_pods::run(client, self.workloads.clone(), self.handover.clone(), self.drain.clone());
         tasks.spawn_ok("new pods", running);
     }

@@ -15,3 +15,4 @@ pub(crate) use inbox::Inbox;
 pub use inbox::Progress;
 pub(crate) use ledger::Ledger;
 pub(crate) use plan::ClusterRanges;
+pub use published::Harmless;

@@ -2,6 +2,7 @@
 //!
 //! A strict pod sends plain text to an address in a node's range only while its gateway's table has an unenrolled pod
 //! there. So a gateway that lacks a new pod is harmless, if none of the versions that it may hold has such a pod.
+//! Outside the ranges, the address must not have been an endpoint's, a load balancer's or a node's either.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -20,6 +21,8 @@ const MAX_CHANGES: usize = 16_384;
 enum Subject {
     /// An unenrolled pod has had the address.
     Address(IpAddr),
+    /// An endpoint, a load balancer or a node has had the address.
+    Listed(IpAddr),
     /// The node's ranges or contested addresses have changed.
     Plan(Arc<str>),
 }
@@ -43,7 +46,7 @@ impl AddressHistory {
 
     /// Records that the version `head` has changed a node's address plan, or removed it.
     pub fn record_plan(&mut self, head: SnapshotId, node: &Arc<str>, plan: Option<&AddressPlan>) {
-        match plan {
+        match plan.filter(|plan| !plan.ranges.is_empty()) {
             Some(plan) => self.ranges.insert(Arc::clone(node), plan.ranges.clone()),
             None => self.ranges.remove(node),
         };
@@ -53,8 +56,18 @@ impl AddressHistory {
     /// Records that the version `head` has changed or removed a pod, which was `before` until then.
     pub fn record_pod(&mut self, head: SnapshotId, before: &Workload) {
         if !before.mesh.mode.is_enrolled() {
-            before.addresses.iter().for_each(|address| self.push(Subject::Address(*address), head));
+            self.record_exposed(head, &before.addresses);
         }
+    }
+
+    /// Records addresses that could get plain text before the version `head`, as those of an unenrolled pod can.
+    pub fn record_exposed(&mut self, head: SnapshotId, addresses: &[IpAddr]) {
+        addresses.iter().for_each(|address| self.push(Subject::Address(*address), head));
+    }
+
+    /// Records that from the version `head` on, no endpoint, load balancer or node has these addresses.
+    pub fn record_unlisted(&mut self, head: SnapshotId, addresses: &[IpAddr]) {
+        addresses.iter().for_each(|address| self.push(Subject::Listed(*address), head));
     }
 
     fn push(&mut self, subject: Subject, head: SnapshotId) {
@@ -70,14 +83,25 @@ impl AddressHistory {
         }
     }
 
+    /// Whether a node has ranges, from which its pods get their addresses.
+    pub fn has_ranges(&self, node: &str) -> bool {
+        self.ranges.contains_key(node)
+    }
+
     /// The oldest version from which on no table lets a strict pod send plain text to an enrolled pod of `node` at
-    /// `address`. `None` if the address is outside the node's ranges, where any gateway may take it for a machine's.
+    /// `address`. `None` if the node has ranges, but they do not protect the address.
+    ///
+    /// Without [ranges](Self::has_ranges), the current version must not list the address, and a gateway's
+    /// [list](super::OutsideLists) must exclude it too.
     pub fn safe_from(&self, node: &str, address: IpAddr) -> Option<SnapshotId> {
-        let (node, ranges) = self.ranges.get_key_value(node)?;
-        let subjects = [Subject::Address(address), Subject::Plan(Arc::clone(node))];
-        let changes = subjects.iter().filter_map(|subject| self.last_change.get(subject).copied());
-        let is_in_range = ranges.iter().any(|range| range.contains(address) && !is_reserved(range.prefix().0, address));
-        is_in_range.then(|| changes.fold(self.oldest, SnapshotId::max))
+        let protects = |range: &Cidr| range.contains(address) && !is_reserved(range.prefix().0, address);
+        let listed = match self.ranges.get(node) {
+            Some(ranges) if ranges.iter().any(protects) => None,
+            Some(_) => return None,
+            None => Some(Subject::Listed(address)),
+        };
+        let subjects = [Subject::Address(address), Subject::Plan(node.into())].into_iter().chain(listed);
+        Some(subjects.filter_map(|subject| self.last_change.get(&subject).copied()).fold(self.oldest, SnapshotId::max))
     }
 }
 
@@ -96,7 +120,7 @@ mod tests {
         history.record_plan(id(1), &"n1".into(), Some(&plan));
         let revisions = 2..2 + 2 * MAX_CHANGES as u64;
         for rev in revisions.clone() {
-            history.record_pod(id(rev), &Workload { addresses: vec![address(rev)], ..Workload::default() });
+            history.record_exposed(id(rev), &[address(rev)]);
         }
         assert_eq!(history.last_change.len(), MAX_CHANGES);
         assert!(revisions.into_iter().all(|rev| history.safe_from("n1", address(rev)) >= Some(id(rev))));

@@ -4,7 +4,7 @@
 //! - [`Follow`] chooses a sync source, requests full snapshots, and backs off from failing sources.
 //! - [`FollowerState`] and [`SnapshotSlots`] decide what a follower is sent, and limit concurrent snapshot transfers.
 //! - [`Relays`] spreads the followers of a large mesh over relays, and [`CommitPace`] limits its rate of commits.
-//! - [`AddressHistory`] tells which followers must have a new strict pod before it starts.
+//! - [`AddressHistory`] and [`OutsideLists`] tell which followers must have a new strict pod before it starts.
 //! - [`Election`] handles the lease, stepping down, and the epoch of a term.
 //! - [`Suspects`] counts crashes during an apply, and quarantines the resources that cause them.
 //!
@@ -14,6 +14,7 @@ mod address_history;
 mod apply;
 mod election;
 mod follow;
+mod outside_addresses;
 mod pace;
 mod quarantine;
 mod relays;
@@ -28,6 +29,7 @@ pub use election::{
     DIRECTORY_TIMES, Election, KUBERNETES_TIMES, LeaseAction, LeaseRecord, LeaseTimes, first_rev, next_epoch,
 };
 pub use follow::{Follow, SILENCE_TIMEOUT, STALL_TIMEOUT, SourceDecision, Sources, SyncEnd, SyncStep};
+pub use outside_addresses::{MAX_OUTSIDE_ADDRESSES, OutsideList, OutsideLists};
 pub use pace::{CommitPace, commit_interval};
 pub use quarantine::{CrashOutcome, ResourceFingerprint, Suspects};
 pub use relays::{DEFAULT_RELAYS, MAX_RELAYED, Relays};

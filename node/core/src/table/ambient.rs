@@ -37,7 +37,7 @@ pub(super) const DNS_SERVICES: [(&str, &str); 4] = [
 ];
 
 /// The range to capture for an address of a pod or Service.
-pub(super) fn range_of(address: IpAddr) -> (IpAddr, u8) {
+pub fn captured_range(address: IpAddr) -> (IpAddr, u8) {
     let holds = |(block, length): &(IpAddr, u8)| network(address, *length) == *block;
     let length = if address.is_ipv4() { 16 } else { 48 };
     PRIVATE_BLOCKS.into_iter().find(holds).unwrap_or_else(|| (network(address, length), length))

@@ -6,7 +6,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, OnceLock};
 
 use super::address_claims::AddressClaims;
-use super::ambient::range_of;
+use super::ambient::captured_range;
 use super::capture_plan::ExposedPlan;
 use super::path::Candidate;
 use super::pod_set::Pods;
@@ -63,7 +63,7 @@ impl Mesh {
     fn count_ranges(&mut self, before: &[IpAddr], after: &[IpAddr]) {
         let added = after.iter().map(|address| (address, 1));
         for (address, by) in added.chain(before.iter().map(|address| (address, -1))) {
-            if self.ranges.add_count(range_of(*address), by) {
+            if self.ranges.add_count(captured_range(*address), by) {
                 self.exposed_plan = Arc::default();
             }
         }

@@ -80,7 +80,7 @@ pub use crate::compat::table::*;
 pub use crate::snapshot::NamespaceMesh;
 pub use action::{Action, RuleExtension};
 pub use admitted::AdmittedTraffic;
-pub use ambient::CaptureScope;
+pub use ambient::{CaptureScope, captured_range};
 pub(crate) use applied::PolicyDetails;
 pub use applied::{AppliedPolicies, AppliedPolicy};
 pub use capture_plan::CapturePlan;

@@ -1,17 +1,20 @@
 //! The forwarded calls about new pods. A peer that lacks them responds that the method is unknown.
 
 use std::net::IpAddr;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
+use meshgate_core::replica::OutsideList;
 use meshgate_core::snapshot::{Key, Kind, MAX_SANDBOXES, MeshMode, Sandbox, SnapshotId};
+use meshgate_identity::InstanceId;
 use prost::Message;
 
 use super::types::ForwardError;
 
-/// Gives the leader the caller's [`SandboxList`]. It responds with the [`LaggingNodes`] once the others know the result.
+/// Gives the leader the caller's [`SandboxList`], followed by its [`Circumstances`]. The leader responds with the
+/// [`LaggingNodes`] once the others know the result.
 pub const REPORT_SANDBOXES: &str = "report_sandboxes";
-/// Asks the leader for its [`CurrentHead`].
+/// Gives the leader the caller's [`Circumstances`], and asks for its [`CurrentHead`].
 pub const CURRENT_HEAD: &str = "current_head";
 /// Asks a gateway for the [`SandboxList`] of its enrolled pods.
 pub const LIST_SANDBOXES: &str = "list_sandboxes";
@@ -47,6 +50,80 @@ pub struct LaggingNodes {
     /// them, for the sake of their permissive pods, but starts its pods even if that fails.
     #[prost(string, repeated, tag = "3")]
     pub harmless: Vec<String>,
+}
+
+/// What lets strict pods start while a gateway lags. Its tags continue those of [`SandboxList`], so that both can be
+/// decoded from one body. Peers of 0.3.0 and earlier neither send nor read it.
+#[derive(Message)]
+#[non_exhaustive]
+pub struct Circumstances {
+    #[prost(message, optional, tag = "4")]
+    outside: Option<OutsideMessage>,
+    /// The positions in the [`SandboxList`] of the pods that wait for no gateway any more.
+    #[prost(uint32, repeated, tag = "5")]
+    started: Vec<u32>,
+    #[prost(uint64, tag = "6")]
+    unasked_for_millis: u64,
+}
+
+#[derive(Message)]
+struct OutsideMessage {
+    #[prost(fixed64, tag = "1")]
+    instance: u64,
+    #[prost(uint64, tag = "2")]
+    serial: u64,
+    #[prost(bool, tag = "3")]
+    is_complete: bool,
+    #[prost(string, repeated, tag = "4")]
+    addresses: Vec<String>,
+}
+
+impl Circumstances {
+    /// With the caller's list of addresses outside the mesh.
+    pub fn new(instance: InstanceId, list: &OutsideList) -> Self {
+        let addresses = list.addresses.iter().flatten().map(IpAddr::to_string).collect();
+        let outside = OutsideMessage {
+            instance: instance.0,
+            serial: list.serial,
+            is_complete: list.addresses.is_some(),
+            addresses,
+        };
+        Circumstances { outside: Some(outside), ..Circumstances::default() }
+    }
+
+    /// Encodes the body of [`CURRENT_HEAD`].
+    pub fn to_bytes(&self) -> Bytes {
+        self.encode_to_vec().into()
+    }
+
+    /// Encodes the body of [`REPORT_SANDBOXES`]. `started` are the pods that wait for no gateway any more.
+    pub fn into_report(mut self, sandboxes: Option<&[Sandbox]>, started: &[Sandbox], unasked_for: Duration) -> Bytes {
+        let all = (0..).zip(sandboxes.into_iter().flatten());
+        self.started = all.filter(|(_, sandbox)| started.contains(sandbox)).map(|(position, _)| position).collect();
+        self.unasked_for_millis = unasked_for.as_millis() as u64;
+        [encode_sandboxes(sandboxes), self.to_bytes()].concat().into()
+    }
+
+    /// The caller's process and its list. A list with a malformed address counts as too long.
+    pub fn outside_list(&self) -> Option<(InstanceId, OutsideList)> {
+        let outside = self.outside.as_ref()?;
+        let addresses: Option<Vec<IpAddr>> = outside.addresses.iter().map(|address| address.parse().ok()).collect();
+        Some((
+            InstanceId(outside.instance),
+            OutsideList::new(outside.serial, addresses.filter(|_| outside.is_complete)),
+        ))
+    }
+
+    /// The pods of the report that still wait.
+    pub fn starting(&self, sandboxes: Vec<Sandbox>) -> Vec<Sandbox> {
+        let all = (0..).zip(sandboxes);
+        all.filter(|(position, _)| self.started.binary_search(position).is_err()).map(|(_, sandbox)| sandbox).collect()
+    }
+
+    /// The time for which the caller has run without getting [`LIST_SANDBOXES`].
+    pub fn unasked_for(&self) -> Duration {
+        Duration::from_millis(self.unasked_for_millis)
+    }
 }
 
 /// The sandboxes of a node.
@@ -153,5 +230,29 @@ impl SandboxMessage {
             _ => return Err(ForwardError::Invalid(format!("{pod}: addresses: expected one for each IP family"))),
         }
         Ok(Sandbox::new(pod, self.uid, addresses, MeshMode::named(&self.mode).unwrap_or(MeshMode::Strict)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_report_is_read_with_and_without_its_circumstances() {
+        let sandboxes = [1, 2, 3].map(|host| {
+            let pod = Key::new(Kind::Workload, "shop", &format!("pod-{host}"));
+            Sandbox::new(pod, None, vec![IpAddr::from([10, 0, 0, host])], MeshMode::Strict)
+        });
+        let list = OutsideList::new(7, Some(vec![IpAddr::from([10, 9, 0, 1])]));
+        let unasked_for = Duration::from_secs(30);
+        let report =
+            Circumstances::new(InstanceId(1), &list).into_report(Some(&sandboxes), &sandboxes[..2], unasked_for);
+        assert_eq!(decode::<SandboxList>(report.clone()).unwrap().validate().unwrap().unwrap(), sandboxes);
+        let new: Circumstances = decode(report).unwrap();
+        assert_eq!((new.outside_list(), new.unasked_for()), (Some((InstanceId(1), list)), unasked_for));
+        assert_eq!(new.starting(sandboxes.to_vec()), sandboxes[2..]);
+        let released: Circumstances = decode(encode_sandboxes(Some(&sandboxes))).unwrap();
+        assert_eq!((released.outside_list(), released.unasked_for()), (None, Duration::ZERO));
+        assert_eq!(released.starting(sandboxes.to_vec()), sandboxes);
     }
 }

@@ -15,7 +15,7 @@ use meshgate_runtime::handover::Handover;
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::client::{CALL_TIMEOUT, Client};
+use super::client::{CALL_TIMEOUT, Client, JOIN_WAIT};
 use super::reporter::{Lag, Outcome, Unconfirmed};
 
 /// The most gateways that are called at once.
@@ -24,8 +24,6 @@ const MAX_CALLS: usize = 64;
 const HARMLESS_TIMEOUT: Duration = Duration::from_millis(500);
 /// The time between attempts to reach a gateway.
 const RETRY_INTERVAL: Duration = Duration::from_secs(2);
-/// How long a new process may need to learn from gossip which gateways run.
-const JOIN_WAIT: Duration = Duration::from_secs(10);
 /// An unchanged announcement is repeated this often, so that it does not expire.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(120);
 

@@ -26,7 +26,7 @@ pub(super) async fn run(client: &Client) {
     loop {
         unknown.check_wanted().await;
         let began = Instant::now();
-        match client.call_leader(CURRENT_HEAD, Bytes::new()).await.and_then(decode) {
+        match client.call_leader(CURRENT_HEAD, client.circumstances().to_bytes()).await.and_then(decode) {
             Ok(current @ CurrentHead { is_complete, .. }) => {
                 let has_head = timeout(CALL_TIMEOUT, client.reach(current.head())).await.is_ok();
                 unknown

@@ -7,15 +7,20 @@ use bytes::Bytes;
 use meshgate_core::replica::commit_interval;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::proxy::ProxyContext;
+use meshgate_identity::InstanceId;
 use meshgate_replica::gossip::{Member, Members};
+use meshgate_replica::replicate::new_pods::Circumstances;
 use meshgate_replica::replicate::{Applied, ForwardError, MeshRpcClient};
 use tokio::sync::watch;
 
 /// Timeout of one call, besides the time that the leader's pace of commits adds.
 pub(super) const CALL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a new process may need to learn from gossip which gateways run, and they to learn of it.
+pub(super) const JOIN_WAIT: Duration = Duration::from_secs(10);
 
 pub(in crate::app) struct Client {
     pub proxy: Arc<ProxyContext>,
+    pub instance: InstanceId,
     pub caller: MeshRpcClient,
     pub members: watch::Receiver<Arc<Members>>,
     pub applied: watch::Receiver<Option<Arc<Applied>>>,
@@ -27,6 +32,11 @@ impl Client {
         let leader = members.leader().and_then(|claim| members.node(&claim.node));
         let leader = leader.ok_or_else(|| ForwardError::Unavailable("no leader is known".to_owned()))?;
         self.caller.forward(&leader.facts.node, leader.facts.sync, method, body, CALL_TIMEOUT + self.pace_delay()).await
+    }
+
+    /// Lists the addresses outside the mesh that this gateway uses, for a call to the leader.
+    pub(super) fn circumstances(&self) -> Circumstances {
+        Circumstances::new(self.instance, &self.proxy.unknown_addresses.list())
     }
 
     /// The most that the size of the mesh adds to a call to the leader, which waits for its next commit and then for

@@ -6,15 +6,16 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use meshgate_core::snapshot::{MeshMode, Sandbox, SnapshotId};
 use meshgate_identity::{Account, NodeName, Workloads};
 use meshgate_replica::replicate::ForwardError;
-use meshgate_replica::replicate::new_pods::{LaggingNodes, REPORT_SANDBOXES, decode, encode_sandboxes};
+use meshgate_replica::replicate::new_pods::{LaggingNodes, REPORT_SANDBOXES, decode};
 use meshgate_runtime::handover::Handover;
 use tokio::sync::watch;
 use tracing::debug;
 
-use super::client::Client;
+use super::client::{Client, JOIN_WAIT};
 
 /// An unchanged report is repeated this often.
 const REPORT_INTERVAL: Duration = Duration::from_secs(60);
@@ -88,8 +89,13 @@ pub(super) async fn report(
     let mut new: Arc<[Sandbox]> = Arc::default();
     let mut retry = FIRST_RETRY;
     let mut unanswered_since = None;
+    handover.active().await;
+    let mut active_since = Instant::now();
     loop {
-        handover.active().await;
+        if !handover.is_active() {
+            handover.active().await;
+            active_since = Instant::now();
+        }
         let next_term = SnapshotId { epoch: client.proxy.table.load().head().epoch.saturating_add(1), rev: 0 };
         let sandboxes = current.borrow_and_update().clone();
         if let Some(all) = &sandboxes {
@@ -101,7 +107,8 @@ pub(super) async fn report(
                 set_unconfirmed(Some(Unconfirmed { new: Arc::clone(&new), all, lagging }));
             }
         };
-        let mut call = pin!(client.call_leader(REPORT_SANDBOXES, encode_sandboxes(sandboxes.as_deref())));
+        let body = encode_report(client, sandboxes.as_deref(), &outcome.borrow(), active_since);
+        let mut call = pin!(client.call_leader(REPORT_SANDBOXES, body));
         let grace_ends = *unanswered_since.get_or_insert_with(Instant::now) + grace(client, &new);
         let wait = LEADER_WAIT + grace_ends.saturating_duration_since(Instant::now()).max(client.pace_delay());
         let result = match tokio::time::timeout(wait, &mut call).await {
@@ -142,6 +149,13 @@ pub(super) async fn report(
             () = tokio::time::sleep(pause) => MAX_RETRY.min(retry * 2),
         };
     }
+}
+
+fn encode_report(client: &Client, sandboxes: Option<&[Sandbox]>, last: &Outcome, active_since: Instant) -> Bytes {
+    // A gateway that did not know this process yet could not ask it.
+    let known_since = active_since + JOIN_WAIT;
+    let unasked_since = client.proxy.unknown_addresses.asked_at().map_or(known_since, |at| at.max(known_since));
+    client.circumstances().into_report(sandboxes, &last.sandboxes, unasked_since.elapsed())
 }
 
 fn is_unpublished(client: &Client, sandbox: &Sandbox) -> bool {

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
+use meshgate_core::replica::OutsideList;
 use meshgate_core::snapshot::{MeshMode, Sandbox};
 use meshgate_core::table::Table;
 use meshgate_identity::NodeName;
@@ -61,6 +62,10 @@ struct State {
     check: Option<(Instant, TableCheck)>,
     /// When the task that checks has started.
     checking_since: Option<Instant>,
+    /// The serial number and the time of the last [`OutsideList`].
+    listed: Option<(u64, Instant)>,
+    /// When another gateway has last asked this one in place of the leader.
+    asked_at: Option<Instant>,
 }
 
 /// The unknown addresses that enrolled pods dial.
@@ -79,6 +84,27 @@ impl UnknownAddresses {
     pub async fn check_wanted(&self) {
         self.state.lock().checking_since.get_or_insert_with(Instant::now);
         self.wanted.notified().await;
+    }
+
+    /// The addresses that may get plain text without a further check. A check must tell the leader of them, and begin
+    /// before this call.
+    pub fn list(&self) -> OutsideList {
+        let State { entries, listed, .. } = &mut *self.state.lock();
+        let (serial, now) = (listed.map_or(0, |(serial, _)| serial + 1), Instant::now());
+        *listed = Some((serial, now));
+        entries.retain(|_, entry| now - entry.last_dialled < REMEMBERED_FOR);
+        OutsideList::new(serial, Some(entries.keys().copied().collect()))
+    }
+
+    /// Records that another gateway checks its table with this one, because no leader responds to it. Call it before
+    /// reading the node's pods for the response.
+    pub fn record_question(&self) {
+        self.state.lock().asked_at = Some(Instant::now());
+    }
+
+    /// The time of the last [question](Self::record_question).
+    pub fn asked_at(&self) -> Option<Instant> {
+        self.state.lock().asked_at
     }
 
     /// Records the result of a check that began at `began`.
@@ -143,7 +169,9 @@ impl UnknownAddresses {
     /// Records that `address` is dialled. Returns whether the connection should wait. If not, only a table that is loaded
     /// afterwards is current.
     pub(crate) fn is_awaited(&self, address: IpAddr, now: Instant) -> bool {
-        let State { entries, check, checking_since, .. } = &mut *self.state.lock();
+        let State { entries, check, checking_since, listed, .. } = &mut *self.state.lock();
+        // The caller has read the clock before it got the lock. A check whose list lacks the address must not count.
+        let now = listed.map_or(now, |(_, at)| now.max(at + Duration::from_nanos(1)));
         let entry = record_dial(entries, address, now);
         let check = check.as_ref().filter(|(began, _)| *began >= entry.since);
         let wait = match check.map(|(_, check)| check) {
@@ -212,6 +240,18 @@ mod tests {
             assert!(unknown.is_awaited(DATABASE, now));
             unknown.checked(now, TableCheck::Current);
             assert!(!unknown.is_awaited(DATABASE, now));
+        }
+    }
+
+    #[test]
+    fn only_a_check_that_has_listed_the_address_counts() {
+        let unknown = UnknownAddresses::default();
+        let dialled = Instant::now();
+        for listed in [Vec::new(), vec![DATABASE]] {
+            let began = Instant::now();
+            assert_eq!(unknown.list().addresses.as_ref(), Some(&listed));
+            unknown.checked(began, TableCheck::Current);
+            assert_eq!(unknown.is_awaited(DATABASE, dialled), listed.is_empty());
         }
     }
 
