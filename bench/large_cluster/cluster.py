@@ -82,8 +82,8 @@ class Cluster:
 
     @contextlib.contextmanager
     def churning(self, per_second: float) -> Iterator[None]:
-        """Replaces pods, and makes the writes of all changes. At the end of the block, the changes that have begun are completed."""
-        ending = threading.Event()
+        """Replaces pods, and makes the writes of all changes. At the end of the block, the changes that have begun are completed, unless it fails."""
+        ending, has_failed = threading.Event(), threading.Event()
 
         def replace_pods() -> Change:
             due = time.monotonic()
@@ -93,7 +93,7 @@ class Cluster:
                 yield min(due - time.monotonic(), 1 / per_second)
 
         def write() -> None:
-            while self.schedule or not ending.is_set():
+            while (self.schedule or not ending.is_set()) and not has_failed.is_set():
                 self.write_next()
 
         self.begin(replace_pods())
@@ -101,6 +101,9 @@ class Cluster:
             writer = pool.submit(write)
             try:
                 yield
+            except BaseException:
+                has_failed.set()
+                raise
             finally:
                 ending.set()
                 writer.result()

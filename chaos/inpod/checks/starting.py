@@ -237,13 +237,15 @@ def lagging_client(run: Run) -> None:
         run.equal("the client's plain packets", run.wire.sent_by({*caller.addresses}), [])
 
 
-@check()
+@check(short=False)
 def lagging_bystander(run: Run) -> None:
     """Without podCIDRs, a strict pod waits for a peer that cannot be told only if that peer's pods have dialled its address."""
     caller = run.pods["vault/far"]
+    # The other namespaces have Services with UDP ports, so their pods wait for every peer.
+    run.cluster.modes["bare"] = "strict"
     time.sleep(LIST_COUNTS_AFTER_SECONDS)
-    with scheduled(run, "vault/unused", 0) as unused, scheduled(run, "vault/dialled", 0) as dialled, ThreadPoolExecutor() as pool:
-        # The last dial makes the list. Until the plugin has run, the pod is a machine for the mesh.
+    with scheduled(run, "bare/unused", 0) as unused, scheduled(run, "bare/dialled", 0) as dialled, ThreadPoolExecutor() as pool:
+        # Until its plugin has run, a pod is a machine for the mesh. The call to the database shows that the leader has the list.
         with machine(run, 243) as database:
             run.problems(direct(caller, dialled), "refused", 1)
             run.expect("to a machine", direct(caller, database), "plain")
@@ -254,7 +256,8 @@ def lagging_bystander(run: Run) -> None:
             must_wait(run, "to the pod at the unused address", caller, unused)
             plugin = pool.submit(dialled.run_plugin)
             time.sleep(3)
-            run.must("the pod at the dialled address waits", not plugin.done() or plugin.result(), "it has started")
+            state = "it has started" if plugin.done() and not plugin.result() else "it waits"
+            run.must("the pod at the dialled address waits", state == "it waits", state)
         plugin.result()
         run.eventually("with the peer back, the plugin succeeds", dialled.run_plugin)
         run.becomes("calls to both", direct(caller, unused) + direct(caller, dialled), "encrypted")
