@@ -89,13 +89,9 @@ pub(super) async fn report(
     let mut new: Arc<[Sandbox]> = Arc::default();
     let mut retry = FIRST_RETRY;
     let mut unanswered_since = None;
-    handover.active().await;
-    let mut active_since = Instant::now();
+    let mut active_since = None;
     loop {
-        if !handover.is_active() {
-            handover.active().await;
-            active_since = Instant::now();
-        }
+        let active_since = become_active(handover, &mut active_since).await;
         let next_term = SnapshotId { epoch: client.proxy.table.load().head().epoch.saturating_add(1), rev: 0 };
         let sandboxes = current.borrow_and_update().clone();
         if let Some(all) = &sandboxes {
@@ -149,6 +145,15 @@ pub(super) async fn report(
             () = tokio::time::sleep(pause) => MAX_RETRY.min(retry * 2),
         };
     }
+}
+
+/// Waits until this is the node's active process, and returns since when it has been.
+async fn become_active(handover: &Handover, since: &mut Option<Instant>) -> Instant {
+    if !handover.is_active() {
+        *since = None;
+        handover.active().await;
+    }
+    *since.get_or_insert_with(Instant::now)
 }
 
 fn encode_report(client: &Client, sandboxes: Option<&[Sandbox]>, last: &Outcome, active_since: Instant) -> Bytes {
