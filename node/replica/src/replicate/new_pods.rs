@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
-use meshgate_core::replica::OutsideList;
+use meshgate_core::replica::{MAX_OUTSIDE_ADDRESSES, OutsideList};
 use meshgate_core::snapshot::{Key, Kind, MAX_SANDBOXES, MeshMode, Sandbox, SnapshotId};
 use meshgate_identity::InstanceId;
 use prost::Message;
@@ -107,7 +107,8 @@ impl Circumstances {
     /// The caller's process and its list. A list with a malformed address counts as too long.
     pub fn outside_list(&self) -> Option<(InstanceId, OutsideList)> {
         let outside = self.outside.as_ref()?;
-        let addresses: Option<Vec<IpAddr>> = outside.addresses.iter().map(|address| address.parse().ok()).collect();
+        let enough = outside.addresses.iter().take(MAX_OUTSIDE_ADDRESSES + 1);
+        let addresses: Option<Vec<IpAddr>> = enough.map(|address| address.parse().ok()).collect();
         Some((
             InstanceId(outside.instance),
             OutsideList::new(outside.serial, addresses.filter(|_| outside.is_complete)),
