@@ -4,7 +4,6 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
-use std::time::{Duration, Instant};
 
 use meshgate_identity::{InstanceId, MeshTls, NodeIdentity, RunDir};
 use meshgate_testkit::manifests::{self, Service};
@@ -18,8 +17,6 @@ const GATEWAYS: [u8; 2] = [182, 183];
 const PORT: u16 = 18_080;
 /// Of replication.
 const SYNC_PORT: u16 = 15_444;
-/// How often peers read the state of a rotation. A step takes at least this long.
-const ROTATION_POLL: Duration = Duration::from_secs(1);
 
 fn start(folder: &Path, number: u8, role: &str) -> Process {
     let seeds: Vec<u8> = [RECONCILER].into_iter().chain(GATEWAYS).filter(|other| *other != number).collect();
@@ -35,9 +32,7 @@ fn changes_its_ca(folder: &Path) {
     let mut connections = 0;
     let took = eventually(folder, "the old CA is believed no more", || {
         for number in [RECONCILER, GATEWAYS[0], GATEWAYS[1]] {
-            let (started, run) = (Instant::now(), open());
-            let roots = run.trust().roots();
-            let identity = NodeIdentity::issue(&run, "guest".into(), InstanceId::random()).unwrap();
+            let identity = NodeIdentity::issue(&open(), "guest".into(), InstanceId::random()).unwrap();
             let tls = MeshTls::new(identity).unwrap();
             let address = SocketAddr::from(([127, number, 0, 1], SYNC_PORT));
             let greeted = runtime.block_on(async {
@@ -47,10 +42,6 @@ fn changes_its_ca(folder: &Path) {
                 let mut byte = [0];
                 anyhow::Ok(tokio::time::timeout(TIMEOUT, stream.read_exact(&mut byte)).await??)
             });
-            // Unlike a peer, the guest neither follows the folder nor holds up the rotation, so a stall can outdate it.
-            if greeted.is_err() && started.elapsed() >= ROTATION_POLL && open().trust().roots() != roots {
-                continue;
-            }
             greeted.unwrap_or_else(|error| panic!("after {connections} connections, {number}: {error:#}"));
             connections += 1;
         }
