@@ -78,8 +78,11 @@ impl MetadataPublisher {
         let mut draining_since: Option<Instant> = None;
         let mut pods = self.pods.changes();
         loop {
-            // During a CA rotation, this verifies one signature for each certificate.
-            if settled_at.is_none_or(|at| at.elapsed() >= SETTLED) {
+            // During a CA rotation, this verifies one signature for each certificate. New roots must not be announced
+            // with the result for the earlier ones, or the leader drops a CA whose certificates are still in use.
+            let authorities = self.identity.trust().roots();
+            if authorities != self.base.authorities || settled_at.is_none_or(|at| at.elapsed() >= SETTLED) {
+                self.base.authorities = authorities;
                 self.base.settled = self.settled();
                 settled_at = Some(Instant::now());
             }
@@ -123,7 +126,6 @@ impl MetadataPublisher {
         facts.ready = self.readiness.not_ready().is_none();
         facts.draining = self.drain.phase() > Phase::Serving;
         facts.cert_not_after = not_after(&self.identity);
-        facts.authorities = self.identity.trust().roots();
         facts
     }
 
