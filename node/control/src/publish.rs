@@ -100,6 +100,10 @@ impl<'a> Publisher<'a> {
     /// # Errors
     /// Signing failed, or the snapshot exceeds its limits. Nothing was published.
     pub(crate) fn commit(&mut self, resources: &mut Resources, force: bool) -> Result<Option<Commit>, String> {
+        // The replica has built its own copy from the commits. Sharing that one saves about 150 bytes for each resource.
+        if let Some((_, applied)) = self.replica.map(ReplicaView::held).filter(|(_, it)| *it == self.snapshot) {
+            self.snapshot = applied;
+        }
         let mut changes: Vec<LeafChange> = Vec::new();
         for (key, resource) in resources {
             changes.extend(self.change(key.clone(), resource.as_mut()));

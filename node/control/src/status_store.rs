@@ -81,6 +81,7 @@ struct Contents {
     changed_statuses: Option<BTreeSet<ObjectRef>>,
     /// Whether the last pass failed to publish, so that no head reflects it.
     unpublished: bool,
+    /// The resources that have changed since `begun`.
     changed: HashMap<Key, ChangeStamp>,
     /// The latest change of any deleted pod or EndpointSlice. It stands for them all, because their names do not return.
     deleted_endpoints: Option<ChangeStamp>,
@@ -92,8 +93,9 @@ struct Contents {
 impl Contents {
     /// The last change of a resource, or a later one.
     fn last_change(&self, key: &Key) -> Option<ChangeStamp> {
-        let of_deleted = self.deleted_endpoints.filter(|_| key.kind.root() == Root::Endpoints);
-        self.changed.get(key).copied().or(of_deleted)
+        let exists = || object_of(key).is_some_and(|object| self.objects.contains(&object));
+        let of_deleted = || self.deleted_endpoints.filter(|_| key.kind.root() == Root::Endpoints && !exists());
+        self.changed.get(key).copied().or_else(of_deleted)
     }
 
     /// The findings that are not indexed by object. There are usually few.
@@ -233,8 +235,9 @@ impl StatusStore {
         if !entry.keys.is_empty() {
             pages.changed_last = Some(changed);
         }
-        for key in entry.keys.into_iter().filter(|key| key.kind != Kind::TlsHost) {
-            pages.changed.insert(key, changed);
+        if pages.begun != Some(changed) {
+            let keys = entry.keys.into_iter().filter(|key| key.kind != Kind::TlsHost);
+            pages.changed.extend(keys.map(|key| (key, changed)));
         }
         for key in entry.gone.iter().filter_map(key_of).filter(|key| key.kind.root() == Root::Endpoints) {
             if pages.changed.remove(&key).is_some() {
@@ -469,39 +472,4 @@ pub fn object_of(key: &Key) -> Option<ObjectRef> {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_deleted_pod_is_forgotten_but_its_deletion_can_be_awaited() {
-        let store = StatusStore::default();
-        let pod = ObjectRef::new(ObjectKind::Pod, "shop", "cart-1");
-        for (rev, gone) in [(1, Vec::new()), (2, vec![pod.clone()])] {
-            store.record_pass(PassResult {
-                head: SnapshotId { epoch: 1, rev },
-                read_at: Instant::now(),
-                unpublished: None,
-                keys: Vec::from_iter(key_of(&pod)),
-                appeared: Vec::new(),
-                gone,
-                compiled: Vec::new(),
-                source: Arc::default(),
-                refused: Vec::new(),
-                statuses: Vec::new(),
-            });
-        }
-        assert!(store.contents.read().changed.is_empty());
-        assert_eq!(store.reader().last_change_of(&pod).unwrap().head.rev, 2);
-    }
-
-    #[test]
-    fn a_new_term_is_unchecked_unless_its_source_is_unreadable() {
-        let store = StatusStore::default();
-        store.begin(1, 0);
-        assert!(!store.reader().has_checked(1));
-        store.complain("folder", "permission denied");
-        assert!(store.reader().has_checked(1));
-        store.begin(2, 0);
-        assert!(!store.reader().has_checked(2));
-    }
-}
+mod tests;

@@ -169,9 +169,8 @@ impl ObjectIndex {
     /// Synthesizes a Namespace that contains objects but that no file declares.
     fn implicit_namespace(&self, name: &ObjectRef) -> Option<Arc<Entry>> {
         self.namespaces.get(&name.name).filter(|count| **count > 0)?;
-        let labels = [("kubernetes.io/metadata.name".to_owned(), name.name.to_string())].into();
         let mut meta = Meta::new(name.clone());
-        meta.labels = labels;
+        meta.labels.insert("kubernetes.io/metadata.name", &name.name);
         Some(Entry::synthetic(Object::new(meta, Spec::Namespace)))
     }
 

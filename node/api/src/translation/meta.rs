@@ -1,9 +1,7 @@
 //! Reads an object's kind, name and other metadata.
 
-use std::collections::BTreeMap;
-
 use meshgate_core::intent::Severity;
-use meshgate_core::object::{AuthorizationPolicy, Finding, Meta, ObjectKind, ObjectRef};
+use meshgate_core::object::{AuthorizationPolicy, Finding, Meta, ObjectKind, ObjectLabels, ObjectRef};
 use meshgate_core::snapshot::Frontend;
 use serde_json::Value;
 
@@ -141,25 +139,25 @@ pub(super) fn read(value: &Value, kind: ObjectKind, check: &mut Checker) -> Opti
 
 /// The labels of an object, if its kind can be selected by them. A Service and an IngressClass keep the one label
 /// that meshgate reads.
-pub(super) fn labels(value: &Value, object: &ObjectRef) -> BTreeMap<String, String> {
-    let mut labels = BTreeMap::new();
+pub(super) fn labels(value: &Value, object: &ObjectRef) -> ObjectLabels {
+    let mut labels = Vec::new();
     if matches!(object.kind, ObjectKind::Namespace | ObjectKind::Pod)
         || crate::types::route_policy::TARGET_KINDS.contains(&object.kind)
     {
         let declared = value["metadata"]["labels"].as_object().into_iter().flatten();
-        labels.extend(declared.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned()))));
-        labels.remove(RESERVED_LABEL);
+        labels.extend(declared.filter_map(|(name, value)| Some((name.as_str(), value.as_str()?))));
+        labels.retain(|(name, _)| *name != RESERVED_LABEL);
     }
     let own = match object.kind {
         ObjectKind::Service => Some(Frontend::HTTP_LABEL),
         ObjectKind::IngressClass => Some(AuthorizationPolicy::NAMESPACE_LABEL),
         _ => None,
     };
-    labels.extend(own.and_then(|name| Some((name.to_owned(), value["metadata"]["labels"][name].as_str()?.to_owned()))));
+    labels.extend(own.and_then(|name| Some((name, value["metadata"]["labels"][name].as_str()?))));
     if object.kind == ObjectKind::Namespace {
-        labels.insert("kubernetes.io/metadata.name".to_owned(), object.name.to_string());
+        labels.push(("kubernetes.io/metadata.name", &object.name));
     }
-    labels
+    labels.into_iter().collect()
 }
 
 #[cfg(test)]
@@ -172,6 +170,6 @@ mod tests {
     fn a_manifest_cannot_set_the_reserved_label() {
         let pod = json!({"metadata": {"labels": {"app": "web", "=extensions": "{}"}}});
         let labels = labels(&pod, &ObjectRef::new(ObjectKind::Pod, "shop", "web"));
-        assert_eq!(Vec::from_iter(labels.keys()), ["app"]);
+        assert_eq!(Vec::from_iter(labels.iter()), [("app", "web")]);
     }
 }

@@ -235,7 +235,7 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
     let alpha2 = value.get("apiVersion").and_then(Value::as_str).is_some_and(|version| version.ends_with("/v1alpha2"));
     Some(match kind {
         ObjectKind::GatewayClass => Spec::GatewayClass(gateway::class(decode(value, check)?, check)),
-        ObjectKind::Gateway => Spec::Gateway(gateway::gateway(decode(value, check)?, check)),
+        ObjectKind::Gateway => Spec::Gateway(gateway::gateway(decode(value, check)?, check).into()),
         ObjectKind::HttpRoute => Spec::HttpRoute(route::route(decode(value, check)?, check)),
         ObjectKind::GrpcRoute => Spec::GrpcRoute(grpc::route(decode(value, check)?, check)),
         ObjectKind::BackendTlsPolicy => Spec::BackendTlsPolicy(backend_tls::policy(decode(value, check)?, check)),
@@ -251,8 +251,8 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
         }
         ObjectKind::ReferenceGrant => Spec::ReferenceGrant(gateway::grant(decode(value, check)?, check)),
         ObjectKind::IngressClass => Spec::IngressClass(ingress::class(decode(value, check)?, check)),
-        ObjectKind::Ingress => Spec::Ingress(ingress::ingress(decode(value, check)?, check)),
-        ObjectKind::Service => Spec::Service(network::service(decode(value, check)?, check)),
+        ObjectKind::Ingress => Spec::Ingress(ingress::ingress(decode(value, check)?, check).into()),
+        ObjectKind::Service => Spec::Service(network::service(decode(value, check)?, check).into()),
         ObjectKind::EndpointSlice => Spec::EndpointSlice(network::endpoint_slice(decode(value, check)?, check)),
         ObjectKind::Secret if key.is_none() => match secret::has_bundle(&value) {
             true => Spec::TrustBundle(secret::trust_bundle(decode(value, check)?, check)?),
@@ -279,11 +279,11 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
         ObjectKind::NetworkPolicy => Spec::NetworkPolicy(network_policy::policy(value, check)),
         ObjectKind::AuthorizationPolicy => Spec::AuthorizationPolicy(authorization::policy(value, check)),
         ObjectKind::RoutePolicy => Spec::RoutePolicy(Box::new(route_policy::policy(&value, check))),
-        ObjectKind::XBackend => Spec::XBackend(xbackend::backend(decode(value, check)?, check)),
+        ObjectKind::XBackend => Spec::XBackend(xbackend::backend(decode(value, check)?, check).into()),
         ObjectKind::BackendTrafficPolicy => {
             Spec::BackendTrafficPolicy(backend_traffic::policy(decode(value, check)?, check))
         }
-        ObjectKind::TelemetryPolicy => Spec::TelemetryPolicy(telemetry::policy(decode(value, check)?, check)),
+        ObjectKind::TelemetryPolicy => Spec::TelemetryPolicy(telemetry::policy(decode(value, check)?, check).into()),
         ObjectKind::ExperimentalListenerSet => return None,
         _ => return None,
     })

@@ -94,10 +94,11 @@ pub(super) fn pod(value: Value, check: &mut Checker) -> Option<Pod> {
     probe_ports.sort_unstable();
     probe_ports.dedup();
     pod.ports = containers.into_iter().filter_map(|container| container.ports).flatten().filter_map(named).collect();
-    // The leader keeps every pod.
-    pod.ports.shrink_to_fit();
     let all = status.pod_ips.map(|all| all.into_iter().map(|address| address.ip).collect());
     pod.addresses = addresses(["status.podIP", "status.podIPs"], status.pod_ip, all, check);
+    // The leader keeps every pod.
+    pod.ports.shrink_to_fit();
+    pod.addresses.shrink_to_fit();
     pod.node = spec.node_name.unwrap_or_default();
     pod.service_account = spec.service_account_name.filter(|name| !name.is_empty()).unwrap_or_else(|| "default".into());
     pod.host_network = spec.host_network.unwrap_or(false);

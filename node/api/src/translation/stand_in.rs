@@ -30,7 +30,7 @@ pub(super) fn of(translated: &Translated, source: Option<Value>) -> Option<Objec
         // A Namespace without labels would match `NotIn` and `DoesNotExist`.
         ObjectKind::Namespace => {
             let mut namespace = draft?.clone();
-            namespace.meta.labels.insert(Labels::INCOMPLETE.to_owned(), String::new());
+            namespace.meta.labels.insert(Labels::INCOMPLETE, "");
             Some(namespace)
         }
         // Its paths would fall to other Ingresses, which lack its restrictions.
@@ -88,7 +88,7 @@ fn closed(mut value: Value) -> Option<Object> {
     ingress.tls.clear();
     ingress.behavior = IngressBehavior::default();
     *ingress.options = IngressOptions { regex, closes_hosts, broken: true, ..IngressOptions::default() };
-    Some(Object::new(meta, Spec::Ingress(ingress)))
+    Some(Object::new(meta, Spec::Ingress(ingress.into())))
 }
 
 /// No request reaches the backends of a closed Ingress, so a mistake in one does not matter.

@@ -215,7 +215,7 @@ fn node_of_helper(object: &Object) -> Option<&str> {
     let Spec::Pod(pod) = &object.spec else { return None };
     let (name, value) = HELPER_LABEL;
     // Any team can set a label, but not run a pod in the host's network.
-    (pod.host_network && object.meta.labels.get(name).is_some_and(|it| it == value)).then_some(&pod.node)
+    (pod.host_network && object.meta.labels.get(name) == Some(value)).then_some(&pod.node)
 }
 
 fn is_pending(object: &Object) -> bool {

@@ -148,7 +148,7 @@ fn a_pod_counts_as_starting_for_as_long_as_its_node_has_a_helper() {
             json!({"nodeName": "n1", "hostNetwork": host_network}),
             json!({"podIP": "10.9.0.1"}),
         );
-        object.as_mut().unwrap().meta.labels.insert("app.kubernetes.io/name".to_owned(), "meshgate-helper".to_owned());
+        object.as_mut().unwrap().meta.labels.insert("app.kubernetes.io/name", "meshgate-helper");
         (name, object)
     };
     let mut ledger = ledger();

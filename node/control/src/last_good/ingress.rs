@@ -197,5 +197,5 @@ fn placeholder<'s>(
     ingress.options.recalled = Some(recalled);
     let mut meta = Meta::new(name.clone());
     meta.created = route.created;
-    Some(Object::new(meta, Spec::Ingress(ingress)))
+    Some(Object::new(meta, Spec::Ingress(ingress.into())))
 }

@@ -15,12 +15,10 @@ impl ObjectRef {
 
 impl Meta {
     pub(super) fn to_current(&self) -> object::Meta {
-        let mut labels = self.labels.clone();
-        labels.remove(LABEL);
         object::Meta {
             generation: self.generation,
             created: self.created,
-            labels,
+            labels: self.labels.clone().into_iter().filter(|(name, _)| name != LABEL).collect(),
             ..object::Meta::new(self.object.to_current())
         }
     }
@@ -63,9 +61,9 @@ fn spec(spec: Spec, extensions: ObjectExtensions) -> object::Spec {
         Spec::Passwords(shared) => object::Spec::Passwords(shared),
         Spec::Mesh(shared) => object::Spec::Mesh(shared),
         Spec::NetworkPolicy(shared) => object::Spec::NetworkPolicy(shared),
-        Spec::XBackend(shared) => object::Spec::XBackend(shared),
+        Spec::XBackend(shared) => object::Spec::XBackend(shared.into()),
         Spec::BackendTrafficPolicy(shared) => object::Spec::BackendTrafficPolicy(shared),
-        Spec::TelemetryPolicy(shared) => object::Spec::TelemetryPolicy(shared),
+        Spec::TelemetryPolicy(shared) => object::Spec::TelemetryPolicy(shared.into()),
         Spec::OpaqueSecret(shared) => object::Spec::OpaqueSecret(shared),
         Spec::HttpRoute(old) => object::Spec::HttpRoute(route(old, extensions)),
         Spec::GrpcRoute(old) => object::Spec::GrpcRoute(route(old, extensions)),
@@ -73,9 +71,9 @@ fn spec(spec: Spec, extensions: ObjectExtensions) -> object::Spec {
         Spec::TcpRoute(old) => object::Spec::TcpRoute(route(old, extensions)),
         Spec::UdpRoute(old) => object::Spec::UdpRoute(route(old, extensions)),
         Spec::Namespace => object::Spec::Namespace,
-        Spec::Gateway(old) => object::Spec::Gateway(gateway(old)),
-        Spec::Ingress(old) => object::Spec::Ingress(ingress(old, extensions)),
-        Spec::Service(old) => object::Spec::Service(service(old, extensions)),
+        Spec::Gateway(old) => object::Spec::Gateway(gateway(old).into()),
+        Spec::Ingress(old) => object::Spec::Ingress(ingress(old, extensions).into()),
+        Spec::Service(old) => object::Spec::Service(service(old, extensions).into()),
         Spec::Pod(old) => object::Spec::Pod(pod(old, extensions)),
         Spec::ConfigMap(old) => object::Spec::ConfigMap(config_map(old)),
         Spec::GatewayParameters(old) => object::Spec::GatewayParameters(Box::new(parameters(old, extensions))),

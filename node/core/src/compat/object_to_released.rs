@@ -41,7 +41,7 @@ impl object::ObjectRejection {
 impl object::Object {
     pub fn to_released(&self) -> Option<Object> {
         let object::Meta { object, generation, created, labels, .. } = self.meta.clone();
-        let mut meta = Meta { object: object.to_released()?, generation, created, labels };
+        let mut meta = Meta { object: object.to_released()?, generation, created, labels: labels.to_map() };
         let mut extensions = ObjectExtensions::default();
         let spec = spec(self.spec.clone(), &mut extensions)?;
         meta.set_extensions(&extensions);
@@ -64,9 +64,9 @@ fn spec(spec: object::Spec, extensions: &mut ObjectExtensions) -> Option<Spec> {
         object::Spec::Passwords(shared) => Spec::Passwords(shared),
         object::Spec::Mesh(shared) => Spec::Mesh(shared),
         object::Spec::NetworkPolicy(shared) => Spec::NetworkPolicy(shared),
-        object::Spec::XBackend(shared) => Spec::XBackend(shared),
+        object::Spec::XBackend(shared) => Spec::XBackend(*shared),
         object::Spec::BackendTrafficPolicy(shared) => Spec::BackendTrafficPolicy(shared),
-        object::Spec::TelemetryPolicy(shared) => Spec::TelemetryPolicy(shared),
+        object::Spec::TelemetryPolicy(shared) => Spec::TelemetryPolicy(*shared),
         object::Spec::OpaqueSecret(shared) => Spec::OpaqueSecret(shared),
         object::Spec::HttpRoute(new) => Spec::HttpRoute(route(new, extensions)),
         object::Spec::GrpcRoute(new) => Spec::GrpcRoute(route(new, extensions)),
@@ -74,9 +74,9 @@ fn spec(spec: object::Spec, extensions: &mut ObjectExtensions) -> Option<Spec> {
         object::Spec::TcpRoute(new) => Spec::TcpRoute(route(new, extensions)),
         object::Spec::UdpRoute(new) => Spec::UdpRoute(route(new, extensions)),
         object::Spec::Namespace => Spec::Namespace,
-        object::Spec::Gateway(new) => Spec::Gateway(gateway(new)),
-        object::Spec::Ingress(new) => Spec::Ingress(ingress(new, extensions)),
-        object::Spec::Service(new) => Spec::Service(service(new, extensions)),
+        object::Spec::Gateway(new) => Spec::Gateway(gateway(*new)),
+        object::Spec::Ingress(new) => Spec::Ingress(ingress(*new, extensions)),
+        object::Spec::Service(new) => Spec::Service(service(*new, extensions)),
         object::Spec::Pod(new) => Spec::Pod(pod(new, extensions)),
         object::Spec::ConfigMap(new) => Spec::ConfigMap(config_map(new)),
         object::Spec::GatewayParameters(new) => Spec::GatewayParameters(parameters(*new, extensions)),

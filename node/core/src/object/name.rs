@@ -1,10 +1,9 @@
 //! The name and the metadata of an object.
 
-use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
-use super::ObjectKind;
+use super::{ObjectKind, ObjectLabels};
 use crate::snapshot::Key;
 
 /// Identifies an object. Cluster-scoped kinds have an empty namespace.
@@ -52,12 +51,12 @@ pub struct Meta {
     /// `metadata.creationTimestamp` in seconds since the epoch; `None` means "equal age".
     pub created: Option<i64>,
     /// `metadata.labels`, for the kinds that a selector can match. A Service has only the label that meshgate reads.
-    pub labels: BTreeMap<String, String>,
+    pub labels: ObjectLabels,
 }
 
 impl Meta {
     /// The metadata of an object that has no generation, age or labels.
     pub fn new(object: ObjectRef) -> Self {
-        Meta { object, generation: 0, created: None, labels: BTreeMap::new() }
+        Meta { object, generation: 0, created: None, labels: ObjectLabels::default() }
     }
 }

@@ -129,8 +129,7 @@ impl TargetSelector {
 
     /// Whether it selects an object of the policy's namespace.
     pub fn selects(&self, object: &Meta) -> bool {
-        self.kind == object.object.kind
-            && self.labels.selects_namespace(|name| object.labels.get(name).map(String::as_str))
+        self.kind == object.object.kind && self.labels.selects_namespace(|name| object.labels.get(name))
     }
 }
 

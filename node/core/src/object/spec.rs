@@ -35,14 +35,14 @@ impl Object {
     }
 }
 
-/// The part of an object that differs by kind.
+/// The part of an object that differs by kind. Whatever is larger than a pod is boxed, because most objects are pods.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub enum Spec {
     /// A GatewayClass.
     GatewayClass(GatewayClass),
     /// A Gateway.
-    Gateway(Gateway),
+    Gateway(Box<Gateway>),
     /// An HTTPRoute.
     HttpRoute(Route),
     /// A GRPCRoute, represented as an HTTPRoute that matches the paths of gRPC calls.
@@ -62,9 +62,9 @@ pub enum Spec {
     /// An IngressClass.
     IngressClass(IngressClass),
     /// An Ingress.
-    Ingress(Ingress),
+    Ingress(Box<Ingress>),
     /// A Service.
-    Service(Service),
+    Service(Box<Service>),
     /// An EndpointSlice.
     EndpointSlice(EndpointSlice),
     /// A TLS Secret; the private key is not here, only its public half.
@@ -90,11 +90,11 @@ pub enum Spec {
     /// A RoutePolicy.
     RoutePolicy(Box<RoutePolicy>),
     /// An XBackend.
-    XBackend(XBackend),
+    XBackend(Box<XBackend>),
     /// An XBackendTrafficPolicy.
     BackendTrafficPolicy(BackendTrafficPolicy),
     /// An XTelemetryPolicy.
-    TelemetryPolicy(TelemetryPolicy),
+    TelemetryPolicy(Box<TelemetryPolicy>),
     /// Any other Secret: its values by key.
     OpaqueSecret(BTreeMap<String, snapshot::SecretValue>),
 }

@@ -368,16 +368,17 @@ impl CompiledRoute {
     /// A regex, method or header name is invalid on this peer.
     pub(super) fn compile(key: &Key, route: &Route, known: CompileContext<'_>) -> Result<Arc<Self>, String> {
         let supported = route.needs.iter().all(|feature| FEATURES.contains(feature));
-        let rules = route.rules.iter().enumerate();
+        let mut rules = Vec::with_capacity(route.rules.len());
+        for (number, rule) in route.rules.iter().enumerate() {
+            rules.push(Arc::new(CompiledRule::compile(rule, route, key, number, supported, known)?));
+        }
         let attachment = |attachment: &Attachment| {
             let gateway = (known.key)(&attachment.gateway).unwrap_or_else(|| attachment.gateway.clone());
             Attachment { gateway, ..attachment.clone() }
         };
         Ok(Arc::new(CompiledRoute {
             attachments: route.attachments.iter().map(attachment).collect(),
-            rules: rules
-                .map(|(number, rule)| CompiledRule::compile(rule, route, key, number, supported, known).map(Arc::new))
-                .collect::<Result<_, _>>()?,
+            rules,
             other_rules: Box::default(),
             policies: route.policies.as_slice().into(),
         }))

@@ -103,8 +103,8 @@ fn ip(bytes: &[u8]) -> Decoded<IpAddr> {
     <[u8; 16]>::try_from(bytes).map(IpAddr::from).map_err(|_| malformed("an address is not 4 or 16 bytes"))
 }
 
-fn addresses(all: &[Bytes]) -> Decoded<Vec<IpAddr>> {
-    all.iter().map(|address| ip(address)).collect()
+fn addresses(list: Vec<Bytes>) -> Decoded<Vec<IpAddr>> {
+    all(list, |address| ip(&address))
 }
 
 fn gateway(message: pb::Gateway) -> Decoded<Gateway> {
@@ -112,7 +112,7 @@ fn gateway(message: pb::Gateway) -> Decoded<Gateway> {
         Some(pb::gateway::Address::Loopback(number)) => {
             GatewayAddress::Loopback(u8::try_from(*number).map_err(|_| malformed("a loopback number is out of range"))?)
         }
-        Some(pb::gateway::Address::Fixed(fixed)) => GatewayAddress::Fixed(addresses(&fixed.addresses)?),
+        Some(pb::gateway::Address::Fixed(fixed)) => GatewayAddress::Fixed(addresses(fixed.addresses.clone())?),
         Some(pb::gateway::Address::Node(node)) => GatewayAddress::Node(all(node.ports.clone(), target_port)?),
         None => return Err(malformed("unknown kind of address")),
     };
@@ -275,7 +275,7 @@ fn service(message: pb::Service) -> Decoded<Service> {
     service.affinity = affinity;
     service.distribution = distribution;
     service.internal_local = message.internal_local;
-    service.cluster_ips = addresses(&message.cluster_ips)?;
+    service.cluster_ips = addresses(message.cluster_ips)?;
     service.retry = message.retry.map(policy_settings::decode::retry_constraint);
     Ok(service)
 }
@@ -299,7 +299,7 @@ fn trust_bundle(message: pb::TrustBundle) -> Decoded<TrustBundle> {
 fn workload(message: pb::Workload) -> Decoded<Workload> {
     check_needs(&message.needs)?;
     Ok(Workload {
-        addresses: addresses(&message.addresses)?,
+        addresses: addresses(message.addresses)?,
         node: message.node,
         service_account: message.service_account,
         created: message.created,

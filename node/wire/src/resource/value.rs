@@ -31,8 +31,14 @@ pub(super) fn malformed(what: &str) -> DecodeError {
     DecodeError::Malformed(what.to_owned())
 }
 
+/// Converts a list. The result has no spare capacity, because tables keep it, and `collect` would reuse the larger buffer
+/// of the messages.
 pub(super) fn all<T, U>(list: Vec<T>, one: impl Fn(T) -> Decoded<U>) -> Decoded<Vec<U>> {
-    list.into_iter().map(one).collect()
+    let mut converted = Vec::with_capacity(list.len());
+    for message in list {
+        converted.push(one(message)?);
+    }
+    Ok(converted)
 }
 
 pub(super) fn key(message: Option<pb::Key>) -> Decoded<Key> {

@@ -85,7 +85,7 @@ mod tests {
     fn what_is_as_it_was_is_no_news() {
         let object = ObjectRef::new(ObjectKind::HttpRoute, "a", "r");
         let status = |generation| {
-            let meta = Meta { object: object.clone(), generation, created: None, labels: BTreeMap::new() };
+            let meta = Meta { generation, ..Meta::new(object.clone()) };
             Some(status(&meta, None, Vec::new()))
         };
         let mut verdicts = Reports::default();

@@ -93,8 +93,9 @@ pub struct Compiler {
 #[derive(Debug, Default)]
 struct Delta {
     resources: BTreeMap<Key, Option<Resource>>,
-    /// The original value of each touched resource, so that a change that is undone again is not reported.
-    before: BTreeMap<Key, Option<Resource>>,
+    /// The original value of each touched resource, so that a change that is undone again is not reported. It is
+    /// boxed, because the first compilation has an empty entry for every resource.
+    before: BTreeMap<Key, Option<Box<Resource>>>,
     /// Routes whose findings may have changed.
     affected: BTreeSet<Key>,
 }
@@ -408,7 +409,7 @@ impl Compiler {
         self.effort += self.shadows.change(&key, before, after, &mut delta.affected);
         self.effort += self.ancestors.update(before, after);
         self.frontends.change(before, after);
-        match *delta.before.entry(key.clone()).or_insert(old) == resource {
+        match delta.before.entry(key.clone()).or_insert_with(|| old.map(Box::new)).as_deref() == resource.as_ref() {
             true => delta.resources.remove(&key),
             false => delta.resources.insert(key, resource),
         };

@@ -1,10 +1,8 @@
 //! Cross-namespace permissions: ReferenceGrants and namespace label selectors.
 
-use std::collections::BTreeMap;
-
 use super::store::Objects;
 use crate::intent::LabelSelector;
-use crate::object::{ObjectKind, ObjectRef, Spec};
+use crate::object::{ObjectKind, ObjectLabels, ObjectRef, Spec};
 
 /// Returns whether an object of (kind, namespace) `from` may refer to (kind, namespace, name) `to`.
 pub(crate) fn permitted(objects: &Objects, from: (ObjectKind, &str), to: (ObjectKind, &str, &str)) -> bool {
@@ -44,8 +42,8 @@ fn class_allows_other_namespaces(objects: &Objects, from: &ObjectRef) -> Option<
 }
 
 /// Returns whether a namespace's labels match a selector. `None` is treated as no labels.
-pub(crate) fn selected(selector: &LabelSelector, labels: Option<&BTreeMap<String, String>>) -> bool {
-    selector.selects_namespace(|name| labels.and_then(|labels| labels.get(name)).map(String::as_str))
+pub(crate) fn selected(selector: &LabelSelector, labels: Option<&ObjectLabels>) -> bool {
+    selector.selects_namespace(|name| labels.and_then(|labels| labels.get(name)))
 }
 
 #[cfg(test)]
@@ -55,7 +53,7 @@ mod tests {
 
     #[test]
     fn selectors() {
-        let labels = BTreeMap::from([("team".to_owned(), "red".to_owned())]);
+        let labels = ObjectLabels::from_iter([("team", "red")]);
         let red = || vec!["red".to_owned()];
         let team = || "team".to_owned();
         let other = || "other".to_owned();

@@ -5,7 +5,9 @@ use std::sync::Arc;
 
 use super::referrers::Referrers;
 use crate::intent::{BackendTlsPolicy, Certificate, IngressClass, ListenerSet, Passwords, ReferenceGrant, XBackend};
-use crate::object::{Gateway, Ingress, Meta, Object, ObjectKind, ObjectRef, ObjectRejection, Service, Spec};
+use crate::object::{
+    Gateway, Ingress, Meta, Object, ObjectKind, ObjectLabels, ObjectRef, ObjectRejection, Service, Spec,
+};
 
 type ByName<T> = BTreeMap<Arc<str>, T>;
 
@@ -86,7 +88,7 @@ impl Objects {
     /// The Gateways.
     pub(crate) fn gateways(&self) -> impl Iterator<Item = (&Meta, &Gateway)> {
         self.of(ObjectKind::Gateway).filter_map(|object| match &object.spec {
-            Spec::Gateway(gateway) => Some((&object.meta, gateway)),
+            Spec::Gateway(gateway) => Some((&object.meta, &**gateway)),
             _ => None,
         })
     }
@@ -102,7 +104,7 @@ impl Objects {
     /// The Ingresses.
     pub(crate) fn ingresses(&self) -> impl Iterator<Item = (&Meta, &Ingress)> {
         self.of(ObjectKind::Ingress).filter_map(|object| match &object.spec {
-            Spec::Ingress(ingress) => Some((&object.meta, ingress)),
+            Spec::Ingress(ingress) => Some((&object.meta, &**ingress)),
             _ => None,
         })
     }
@@ -175,7 +177,7 @@ impl Objects {
     }
 
     /// The labels of a namespace; none if it is not known.
-    pub(crate) fn namespace_labels(&self, namespace: &str) -> Option<&BTreeMap<String, String>> {
+    pub(crate) fn namespace_labels(&self, namespace: &str) -> Option<&ObjectLabels> {
         self.get(ObjectKind::Namespace, "", namespace).map(|object| &object.meta.labels)
     }
 }

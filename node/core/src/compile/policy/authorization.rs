@@ -115,7 +115,7 @@ pub(crate) fn class_problem(objects: &Objects, namespace: &str, class: &str) -> 
     };
     let label = AuthorizationPolicy::NAMESPACE_LABEL;
     let of_parameters = parameters::reference(object).and_then(|it| it.namespace.as_deref());
-    let advice = match of_parameters.or(object.meta.labels.get(label).map(String::as_str)) {
+    let advice = match of_parameters.or(object.meta.labels.get(label)) {
         Some(own) if own == namespace => return None,
         Some(own) => format!("move the policy to {own}"),
         None => format!("give the class spec.parameters, or the label {label}={namespace}"),

@@ -179,7 +179,7 @@ impl Enrollments {
 
     /// Records that a pod or namespace exists with these labels.
     pub(crate) fn note_labels(&mut self, meta: &Meta) {
-        self.was_labeled |= meta.labels.contains_key(MeshMode::LABEL);
+        self.was_labeled |= meta.labels.get(MeshMode::LABEL).is_some();
     }
 
     /// Records a namespace. Returns its findings, and whether its pods must be decided again.
@@ -187,7 +187,7 @@ impl Enrollments {
         let mut findings = Vec::new();
         let declared = object.and_then(|object| self.label(&object.meta, &mut findings)).unwrap_or_default();
         let known = self.foreign.known.as_ref().zip(object);
-        let policy = known.and_then(|(known, object)| known.policy_in(name, Some(&object.meta.labels)));
+        let policy = known.and_then(|(known, object)| known.policy_in(name, Some(&object.meta.labels.to_map())));
         let policy = policy.map(str::to_owned);
         let has_changed = declared != self.declared(name) || policy.as_deref() != self.known_policy(name);
         let members = self.members(name);

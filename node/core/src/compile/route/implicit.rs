@@ -21,7 +21,7 @@ const PROXY_WORD: &str = "proxy";
 const HTTPS_PORT: u16 = 443;
 
 fn label(object: &Object) -> Option<&str> {
-    object.meta.labels.get(Frontend::HTTP_LABEL).map(String::as_str)
+    object.meta.labels.get(Frontend::HTTP_LABEL)
 }
 
 /// Whether an object's own label asks for implicit routes.

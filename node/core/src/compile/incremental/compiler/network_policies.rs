@@ -47,7 +47,8 @@ impl Compiler {
         if all || self.network_identities.has_changed {
             namespaces.extend(objects.of(ObjectKind::NetworkPolicy).map(|it| Arc::clone(&it.meta.object.namespace)));
         } else {
-            let routes = delta.before.values().chain(delta.resources.values()).flatten().filter_map(super::route);
+            let before = delta.before.values().flatten().map(Box::as_ref);
+            let routes = before.chain(delta.resources.values().flatten()).filter_map(super::route);
             namespaces.extend(routes.flat_map(ancestors::services).map(|service| Arc::clone(&service.namespace)));
         }
         for namespace in namespaces {

@@ -154,7 +154,7 @@ pub(super) fn has_rules(name: &ObjectRef) -> bool {
 
 fn selects(selector: &LabelSelector, pod: &Object) -> bool {
     matches!(&pod.spec, Spec::Pod(pod) if !pod.ended && !pod.host_network)
-        && selector.selects_by(|name| pod.meta.labels.get(name).map(String::as_str))
+        && selector.selects_by(|name| pod.meta.labels.get(name))
 }
 
 fn pod_selector(policy: &Object) -> Option<&LabelSelector> {
