@@ -5,9 +5,9 @@
 
 use std::collections::{HashMap, HashSet};
 use std::fmt;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64};
+use std::sync::{Arc, LazyLock, OnceLock};
 
 use arc_swap::ArcSwap;
 use http::StatusCode;
@@ -84,13 +84,37 @@ pub(super) struct RouteCounters {
     slots: [AtomicU64; MAX_CODES],
     /// Responses whose status found no free slot.
     other_codes: AtomicU64,
+    first_byte: FirstByte,
+}
+
+/// What scrapes know of a route.
+#[derive(Default)]
+struct RouteSeries {
+    /// Made for the first request, because a node of a large cluster serves few of the routes.
+    counters: OnceLock<Arc<RouteCounters>>,
     /// Whether the last scrape gave the counters their own series.
     has_series: AtomicBool,
-    /// The same for the histogram.
+    /// Whether the last scrape gave the route its own histogram.
     has_histogram: AtomicBool,
     /// Whether a scrape has shown the series of errors.
     has_shown_errors: AtomicBool,
-    first_byte: FirstByte,
+}
+
+impl RouteSeries {
+    fn used_counters(&self) -> &Arc<RouteCounters> {
+        self.counters.get_or_init(|| Arc::new(RouteCounters::new()))
+    }
+
+    /// All 0 before the first request. Nothing may be added to them.
+    fn counters(&self) -> &RouteCounters {
+        static UNUSED: LazyLock<RouteCounters> = LazyLock::new(RouteCounters::new);
+        self.counters.get().map_or(&UNUSED, Arc::as_ref)
+    }
+
+    /// The errors, or 0 for the first sample of the series: `increase()` ignores the value with which a series appears.
+    fn errors_to_show(&self) -> u64 {
+        if self.has_shown_errors.swap(true, Relaxed) { self.counters().errors.load(Relaxed) } else { 0 }
+    }
 }
 
 /// Aligned, so that the sum shares a cache line with the buckets of fast responses.
@@ -156,11 +180,6 @@ impl RouteCounters {
         }
     }
 
-    /// The errors, or 0 for the first sample of the series: `increase()` ignores the value with which a series appears.
-    fn errors_to_show(&self) -> u64 {
-        if self.has_shown_errors.swap(true, Relaxed) { self.errors.load(Relaxed) } else { 0 }
-    }
-
     fn totals(&self) -> [&AtomicU64; 4] {
         [&self.request_bytes, &self.response_bytes, &self.errors, &self.other_codes]
     }
@@ -171,7 +190,7 @@ fn unpack(slot: u64) -> (u16, u64) {
     ((slot >> COUNT_BITS) as u16, slot & COUNT_MASK)
 }
 
-type Route = (Arc<RouteId>, Arc<RouteCounters>);
+type Route = (Arc<RouteId>, Arc<RouteSeries>);
 
 /// The counters of all routes.
 pub(super) struct RouteMetrics {
@@ -185,14 +204,15 @@ pub(super) struct RouteMetrics {
 /// Counters are never removed while a rule caches them, because its requests would then be lost.
 #[derive(Default)]
 struct CountersByRoute {
-    counters: HashMap<Arc<RouteId>, Arc<RouteCounters>>,
+    counters: HashMap<Arc<RouteId>, Arc<RouteSeries>>,
     /// The number of entries after the last removal.
     swept: usize,
 }
 
 impl CountersByRoute {
     fn retain(&mut self, keep: impl Fn(&RouteId) -> bool) {
-        self.counters.retain(|id, counters| Arc::strong_count(counters) > 1 || keep(id));
+        let is_cached = |counters: &Arc<RouteCounters>| Arc::strong_count(counters) > 1;
+        self.counters.retain(|id, series| series.counters.get().is_some_and(is_cached) || keep(id));
         self.swept = self.counters.len();
     }
 }
@@ -203,7 +223,7 @@ impl RouteMetrics {
         let metrics = Arc::new(RouteMetrics {
             table: Arc::clone(&limits.table),
             known: Mutex::default(),
-            other: (Arc::new(other), Arc::new(RouteCounters::new())),
+            other: (Arc::new(other), Arc::default()),
             counter_overflow: limits.overflow("meshgate_http_responses_total"),
             histogram_overflow: limits.overflow("meshgate_http_first_byte_seconds"),
         });
@@ -219,7 +239,7 @@ impl RouteMetrics {
             let table = self.table.load();
             known.retain(|id| id.exists(&table));
         }
-        Arc::clone(known.counters.entry(id).or_insert_with(|| Arc::new(RouteCounters::new())))
+        Arc::clone(known.counters.entry(id).or_default().used_counters())
     }
 
     /// The routes of the current table. The lock is held only briefly, because a rule's first request needs it.
@@ -232,7 +252,7 @@ impl RouteMetrics {
         let is_current = |id: &RouteId| attached.contains(id) || id.route.is_empty() && id.exists(&table);
         known.retain(is_current);
         for id in &attached {
-            known.counters.entry(Arc::clone(id)).or_insert_with(|| Arc::new(RouteCounters::new()));
+            known.counters.entry(Arc::clone(id)).or_default();
         }
         known.swept = known.counters.len();
         let mut routes = Vec::from_iter(known.counters.iter().map(|(id, of)| (Arc::clone(id), Arc::clone(of))));
@@ -243,20 +263,20 @@ impl RouteMetrics {
 
     /// Returns the routes that get series of counters, and those that get a histogram. The rest is added to `other`.
     fn limit<'r>(&'r self, routes: &'r [Route]) -> (Vec<&'r Route>, Vec<&'r Route>) {
-        let (other, exported_before) = (&self.other.1, RouteCounters::default());
-        let (mut counted, excess) = share(routes.iter().collect(), MAX_ROUTES, |counters| &counters.has_series);
-        let active = counted.iter().copied().filter(|(_, counters)| counters.is_active());
-        let (mut timed, untimed) = share(active.collect(), MAX_HISTOGRAMS, |counters| &counters.has_histogram);
+        let (other, exported_before) = (self.other.1.used_counters(), RouteCounters::default());
+        let (mut counted, excess) = share(routes.iter().collect(), MAX_ROUTES, |series| &series.has_series);
+        let active = counted.iter().copied().filter(|(_, series)| series.counters().is_active());
+        let (mut timed, untimed) = share(active.collect(), MAX_HISTOGRAMS, |series| &series.has_histogram);
         // A route that has just lost its series must not add its whole history to `other`.
         let target =
             |had_series: &AtomicBool| if had_series.swap(false, Relaxed) { &exported_before } else { &**other };
-        for (_, counters) in &excess {
-            self.counter_overflow.inc_by(counters.is_active().into());
-            counters.has_shown_errors.store(false, Relaxed);
-            counters.move_to(target(&counters.has_series));
+        for (_, series) in &excess {
+            self.counter_overflow.inc_by(series.counters().is_active().into());
+            series.has_shown_errors.store(false, Relaxed);
+            series.counters().move_to(target(&series.has_series));
         }
-        for (_, counters) in untimed.iter().chain(&excess) {
-            let moved = counters.first_byte.0.move_to(&target(&counters.has_histogram).first_byte.0);
+        for (_, series) in untimed.iter().chain(&excess) {
+            let moved = series.counters().first_byte.0.move_to(&target(&series.has_histogram).first_byte.0);
             self.histogram_overflow.inc_by((moved > 0).into());
         }
         counted.extend((!excess.is_empty() || other.is_active()).then_some(&self.other));
@@ -270,10 +290,10 @@ impl RouteMetrics {
 fn share(
     mut routes: Vec<&Route>,
     limit: usize,
-    flag: impl Fn(&RouteCounters) -> &AtomicBool,
+    flag: impl Fn(&RouteSeries) -> &AtomicBool,
 ) -> (Vec<&Route>, Vec<&Route>) {
     if routes.len() > limit {
-        routes.sort_by_key(|(_, counters)| !flag(counters).load(Relaxed));
+        routes.sort_by_key(|(_, series)| !flag(series).load(Relaxed));
         let mut turns: HashMap<&str, usize> = HashMap::new();
         let mut ranked = Vec::with_capacity(routes.len());
         for route in routes {
@@ -285,7 +305,7 @@ fn share(
         routes = ranked.into_iter().map(|(_, route)| route).collect();
     }
     let rest = routes.split_off(limit.min(routes.len()));
-    routes.iter().for_each(|(_, counters)| flag(counters).store(true, Relaxed));
+    routes.iter().for_each(|(_, series)| flag(series).store(true, Relaxed));
     (routes, rest)
 }
 
@@ -299,27 +319,27 @@ impl Collector for RouteMetrics {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let routes = self.current();
         let (counted, timed) = self.limit(&routes);
-        let active = Vec::from_iter(counted.iter().copied().filter(|(_, counters)| counters.is_active()));
-        let mut total = |name: &str, help: &str, routes: &[&Route], of: fn(&RouteCounters) -> u64| {
+        let active = Vec::from_iter(counted.iter().copied().filter(|(_, series)| series.counters().is_active()));
+        let mut total = |name: &str, help: &str, routes: &[&Route], of: fn(&RouteSeries) -> u64| {
             if routes.is_empty() {
                 return Ok(());
             }
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
-            routes.iter().try_for_each(|(id, counters)| {
-                ConstCounter::new(of(counters)).encode(family.encode_family(&id.labels())?)
-            })
+            routes
+                .iter()
+                .try_for_each(|(id, series)| ConstCounter::new(of(series)).encode(family.encode_family(&id.labels())?))
         };
         total(
             "meshgate_http_errors",
             "HTTP responses that were 5xx or aborted",
             &counted,
-            RouteCounters::errors_to_show,
+            RouteSeries::errors_to_show,
         )?;
         total("meshgate_http_request_bytes", "Bytes of HTTP request bodies", &active, |of| {
-            of.request_bytes.load(Relaxed)
+            of.counters().request_bytes.load(Relaxed)
         })?;
         total("meshgate_http_response_bytes", "Bytes of HTTP response bodies", &active, |of| {
-            of.response_bytes.load(Relaxed)
+            of.counters().response_bytes.load(Relaxed)
         })?;
         if !active.is_empty() {
             let help = "Finished HTTP requests, by status code";
@@ -329,15 +349,16 @@ impl Collector for RouteMetrics {
         if !timed.is_empty() {
             let (name, help) = ("meshgate_http_first_byte_seconds", "Time from the request head to the response head");
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
-            for (id, counters) in timed {
-                counters.first_byte.0.encode(family.encode_family(&id.labels())?)?;
+            for (id, series) in timed {
+                series.counters().first_byte.0.encode(family.encode_family(&id.labels())?)?;
             }
         }
         Ok(())
     }
 }
 
-fn encode_responses(family: &mut MetricEncoder<'_>, (id, counters): &Route) -> fmt::Result {
+fn encode_responses(family: &mut MetricEncoder<'_>, (id, series): &Route) -> fmt::Result {
+    let counters = series.counters();
     let mut encode = |code: &str, count: u64| {
         let [gateway, route] = id.labels();
         ConstCounter::new(count).encode(family.encode_family(&[gateway, route, ("code", code)])?)
