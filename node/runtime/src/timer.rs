@@ -1,7 +1,7 @@
 //! Coarse timers: one periodic tick serves all of a thread's deadlines, in place of a runtime timer for each.
 //!
-//! Most deadlines (header, request, response head) never fire, so they must be cheap to set. Ticking pauses while there
-//! is no deadline, so that an idle process sleeps.
+//! Most deadlines (header, request, response head) never fire, so they must be cheap to set. Ticking pauses until the
+//! earliest deadline, or until one is used, so that a process with only idle connections sleeps.
 
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
@@ -16,6 +16,12 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at, timeout};
 
 /// The timer's resolution: a deadline fires up to about this much late.
 pub const TICK: Duration = Duration::from_millis(50);
+
+/// The ticks that follow a pause before the next can begin. A busy thread thus ends only one pause a second.
+const TICKS_AFTER_PAUSE: u32 = 20;
+
+/// The value of [`Wheel::now`] during a pause.
+const PAUSED: u64 = u64::MAX;
 
 /// The slots that share an entry of [`Slots::earliest`].
 const GROUP: usize = 64;
@@ -49,10 +55,10 @@ pub struct CoarseTimer(Arc<Wheel>);
 #[derive(Debug)]
 struct Wheel {
     origin: Instant,
-    /// Milliseconds since `origin` at the last tick.
+    /// Milliseconds since `origin` at the last tick, or [`PAUSED`].
     now: AtomicU64,
     slots: Mutex<Slots>,
-    /// Notified when a new deadline ends a pause.
+    /// Notified when the use of a deadline ends a pause.
     begun: Notify,
 }
 
@@ -63,8 +69,8 @@ struct Slots {
     /// cost it next to nothing.
     earliest: Vec<u64>,
     free: Vec<usize>,
-    /// Ticking is paused because there is no deadline, so `now` is stale.
-    paused: bool,
+    /// The ticks that are left before ticking may pause, unless there is no deadline.
+    ticks_left: u32,
 }
 
 #[derive(Debug, Default)]
@@ -98,47 +104,86 @@ impl Default for CoarseTimer {
 impl CoarseTimer {
     /// Creates a deadline at `instant`.
     pub fn at(&self, instant: Instant) -> Deadline {
-        self.deadline(|wheel| wheel.millis(instant))
+        self.deadline(self.0.millis(instant))
     }
 
     /// Creates a deadline `duration` after the next tick, which avoids reading the clock.
     pub fn after(&self, duration: Duration) -> Deadline {
-        self.deadline(|wheel| wheel.later(duration))
+        self.deadline(self.0.later(duration))
     }
 
-    fn deadline(&self, at: impl FnOnce(&Wheel) -> u64) -> Deadline {
-        let mut slots = self.0.lock();
-        if std::mem::take(&mut slots.paused) {
-            self.0.read_clock();
-            self.0.begun.notify_one();
-        }
-        let at = at(&self.0);
-        let slot = slots.insert(at);
+    fn deadline(&self, at: u64) -> Deadline {
+        let slot = self.0.lock().insert(at);
         Deadline { wheel: Arc::clone(&self.0), slot, at, registered: None }
     }
 
     /// Wakes the tasks whose deadlines have passed.
     pub fn tick(&self) {
-        let now = self.0.read_clock();
+        let now = self.0.elapsed();
+        // A pause goes on, because the caller of `due` may still be asleep.
+        let _ = self.0.now.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| (last != PAUSED).then_some(now));
         let due = self.0.lock().due(now);
         due.into_iter().for_each(Waker::wake);
     }
 
-    /// Returns when the next tick is due, normally [`TICK`] after the last. If there is no deadline, returns after
-    /// `idle` or as soon as one is created.
+    /// Whether any deadline exists.
+    pub fn has_deadlines(&self) -> bool {
+        !self.0.lock().is_empty()
+    }
+
+    /// Returns when the next tick is due, normally [`TICK`] after the last. If no deadline is near, returns after
+    /// `idle` or as soon as one is used.
     pub async fn due(&self, idle: Duration) {
-        if !self.0.lock().pause_if_empty() {
-            let last = self.0.origin + Duration::from_millis(self.0.now.load(Ordering::Relaxed));
-            return tokio::time::sleep_until((last + TICK).into()).await;
+        let last = match self.0.now.load(Ordering::Relaxed) {
+            PAUSED => self.0.read_clock(),
+            last => last,
+        };
+        match self.0.pause() {
+            Some(longest) => drop(timeout(idle.min(longest), self.0.begun.notified()).await),
+            None => tokio::time::sleep_until((self.0.origin + Duration::from_millis(last) + TICK).into()).await,
         }
-        let _ = timeout(idle, self.0.begun.notified()).await;
     }
 }
 
 impl Wheel {
+    /// The time of the last tick. It ends a pause.
+    #[inline]
+    fn now(&self) -> u64 {
+        match self.now.load(Ordering::Relaxed) {
+            PAUSED => self.resume(),
+            now => now,
+        }
+    }
+
+    #[cold]
+    fn resume(&self) -> u64 {
+        self.lock().ticks_left = TICKS_AFTER_PAUSE;
+        let now = self.read_clock();
+        self.begun.notify_one();
+        now
+    }
+
+    /// Pauses ticking, unless a deadline is near or was used recently. Returns the time until the earliest deadline.
+    fn pause(&self) -> Option<Duration> {
+        let mut slots = self.lock();
+        slots.ticks_left = slots.ticks_left.saturating_sub(1);
+        let earliest = match slots.ticks_left {
+            _ if slots.is_empty() => u64::MAX,
+            0 => slots.earliest.iter().copied().min().unwrap_or(u64::MAX),
+            _ => return None,
+        };
+        let longest = Some(Duration::from_millis(earliest.saturating_sub(self.elapsed()))).filter(|it| *it > TICK)?;
+        self.now.store(PAUSED, Ordering::Relaxed);
+        Some(longest)
+    }
+
+    fn elapsed(&self) -> u64 {
+        u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(PAUSED - 1)
+    }
+
     /// Reads the clock and updates `now`.
     fn read_clock(&self) -> u64 {
-        let now = u64::try_from(self.origin.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let now = self.elapsed();
         self.now.store(now, Ordering::Relaxed);
         now
     }
@@ -152,7 +197,7 @@ impl Wheel {
     /// Counted from the next tick, so that no deadline fires early.
     fn later(&self, duration: Duration) -> u64 {
         let duration = u64::try_from((duration + TICK).as_millis()).unwrap_or(u64::MAX - 1);
-        self.now.load(Ordering::Relaxed).saturating_add(duration).saturating_add(1)
+        self.now().saturating_add(duration).saturating_add(1)
     }
 
     fn lock(&self) -> MutexGuard<'_, Slots> {
@@ -181,10 +226,8 @@ impl Slots {
         }
     }
 
-    /// Pauses ticking if there is no deadline. Returns whether it is paused.
-    fn pause_if_empty(&mut self) -> bool {
-        self.paused = self.all.len() == self.free.len();
-        self.paused
+    fn is_empty(&self) -> bool {
+        self.all.len() == self.free.len()
     }
 
     fn due(&mut self, now: u64) -> Vec<Waker> {
@@ -201,7 +244,7 @@ impl Slots {
 impl Deadline {
     /// Returns whether the deadline has passed. Costs one atomic load.
     pub fn is_over(&self) -> bool {
-        self.wheel.now.load(Ordering::Relaxed) >= self.at
+        self.wheel.now() >= self.at
     }
 
     /// Moves the deadline. Poll it afterwards to be woken at the new time.
@@ -220,7 +263,7 @@ impl Future for Deadline {
     type Output = ();
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let now = self.wheel.now.load(Ordering::Relaxed);
+        let now = self.wheel.now();
         if now >= self.at {
             return Poll::Ready(());
         }
@@ -228,6 +271,8 @@ impl Future for Deadline {
         if !self.registered.as_ref().is_some_and(wakes) {
             self.wheel.lock().register(self.slot, self.at, cx.waker().clone());
             self.registered = Some((self.at, cx.waker().clone()));
+            // Another thread may have begun a pause meanwhile, without knowing of this deadline.
+            self.wheel.now();
         }
         Poll::Pending
     }
@@ -313,15 +358,48 @@ mod tests {
         let deadline = timer.after(idle);
         due.await;
         timer.due(idle).await;
-        assert!(!timer.0.lock().paused);
+        assert!(!is_paused(&timer));
         drop(deadline);
-        assert!(timer.due(idle).now_or_never().is_none() && timer.0.lock().paused);
+        assert!(timer.due(idle).now_or_never().is_none() && is_paused(&timer));
+    }
+
+    fn is_paused(timer: &CoarseTimer) -> bool {
+        timer.0.now.load(Ordering::Relaxed) == PAUSED
+    }
+
+    #[tokio::test]
+    async fn a_waiting_deadline_needs_no_ticks_and_fires_on_time() {
+        let (timer, start, wait) = (CoarseTimer::default(), Instant::now(), Duration::from_millis(800));
+        let (waker, woken) = counting_waker();
+        let mut deadline = timer.at(start + wait);
+        assert!(Pin::new(&mut deadline).poll(&mut Context::from_waker(&waker)).is_pending());
+        let mut ticks = 0;
+        while woken.load(Ordering::Relaxed) == 0 {
+            timer.due(Duration::from_secs(3600)).await;
+            timer.tick();
+            ticks += 1;
+        }
+        assert!(ticks <= 2 && start.elapsed() >= wait && deadline.is_over(), "{ticks} ticks");
+    }
+
+    #[test]
+    fn any_use_of_a_deadline_ends_a_pause_for_a_second() {
+        let uses: [fn(&mut Deadline); 3] =
+            [|it| it.push(TICK), |it| assert!(!it.is_over()), |it| assert!(it.now_or_never().is_none())];
+        for using in uses {
+            let timer = CoarseTimer::default();
+            let mut deadline = timer.after(Duration::from_secs(3600));
+            assert!(timer.0.pause().is_some());
+            using(&mut deadline);
+            assert!(!is_paused(&timer) && timer.0.begun.notified().now_or_never().is_some());
+            assert!((1..TICKS_AFTER_PAUSE).all(|_| timer.0.pause().is_none()));
+        }
     }
 
     #[test]
     fn a_deadline_after_a_rest_counts_from_now() {
         let timer = CoarseTimer::default();
-        assert!(timer.0.lock().pause_if_empty());
+        assert!(timer.0.pause().is_some());
         let start = Instant::now();
         while start.elapsed() < Duration::from_millis(3) {
             std::thread::yield_now();

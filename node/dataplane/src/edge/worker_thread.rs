@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::migration::Arrival;
+use meshgate_runtime::timer;
 use meshgate_runtime::watchdog::{Heartbeat, LivenessCheck};
 use meshgate_tunnel::TunnelWorker;
 use tokio::sync::{Semaphore, mpsc};
@@ -204,8 +205,14 @@ async fn tick(worker: &Worker, pulse: &Heartbeat) {
         local.tick();
         pulse.beat();
         let is_busy = std::mem::take(&mut has_changed) || local.has_unverified_certificates();
+        let pause = match is_busy {
+            // Open connections must meet a new table soon.
+            true if local.timer.has_deadlines() => timer::TICK,
+            true => BUSY_PAUSE,
+            false => IDLE_PAUSE,
+        };
         tokio::select! {
-            () = local.timer.due(if is_busy { BUSY_PAUSE } else { IDLE_PAUSE }) => {}
+            () = local.timer.due(pause) => {}
             () = pulse.asked() => {}
             Ok(()) = table_changed.changed(), if !is_busy => has_changed = true,
         }
