@@ -107,6 +107,20 @@ def false_claims(run: Run) -> None:
 
 
 @check()
+def late_source(run: Run) -> None:
+    """A pod that runs before the leader has read its object gets no plain text at an address that was a machine's."""
+    cluster, caller = run.cluster, run.pods["vault/client"]
+    with machine(run, 246) as host:
+        run.expect("to a machine", direct(caller, host), "plain")
+    pod = cluster.add_pod("vault/unread", cluster.nodes[1], host.addresses)
+    start(run, pod)
+    run.wire.forget()
+    must_wait(run, "to the pod that the leader lacks", caller, pod)
+    cluster.apply()
+    run.becomes("once the leader has the pod", direct(caller, pod), "encrypted")
+
+
+@check()
 def leaderless_start(run: Run) -> None:
     """Without a leader, a new strict pod reaches what is outside the mesh, and gets no plain text."""
     caller = run.cluster.add_pod("vault/caller", run.cluster.nodes[1])

@@ -52,6 +52,8 @@ pub(crate) struct Ledger {
     helpers: HashMap<ObjectRef, String>,
     /// The pods whose sandbox may differ from what is published.
     open: BTreeSet<ObjectRef>,
+    /// The nodes that have reported an enrolled sandbox before the source had its pod there, each with that pod.
+    early: BTreeSet<(String, ObjectRef)>,
     decisions: Decisions,
     plan: Plan,
     /// The ranges in `plan`. `None` if that is outdated.
@@ -85,6 +87,9 @@ impl Ledger {
         let name = |pod: &Key| ObjectRef::new(ObjectKind::Pod, &pod.namespace, &pod.name);
         let by_pod = BTreeMap::from_iter(sandboxes.iter().map(|sandbox| (name(&sandbox.pod), sandbox.clone())));
         self.open.extend(by_pod.keys().cloned());
+        let before = self.sandboxes.get(&node);
+        let new = by_pod.iter().filter(|(pod, sandbox)| before.and_then(|all| all.get(*pod)) != Some(*sandbox));
+        self.early.extend(new.map(|(pod, _)| (node.clone(), pod.clone())));
         if self.reporters.len() >= MAX_REPORTERS {
             let occupied = self.owners.nodes();
             self.reporters.retain(|other| occupied.contains(other.as_str()));
@@ -95,7 +100,7 @@ impl Ledger {
         } else {
             self.sandboxes.insert(node, by_pod);
         }
-        self.is_outdated |= !self.open.is_empty();
+        self.is_outdated |= !(self.open.is_empty() && self.early.is_empty());
     }
 
     pub(crate) fn set_ranges(&mut self, ranges: ClusterRanges) {
@@ -117,6 +122,8 @@ impl Ledger {
             rewritten.extend(self.decisions.accepted.contains_key(name).then(|| name.clone()));
         }
         self.open = std::mem::take(&mut self.open).into_iter().filter(|pod| self.claim(pod).is_some()).collect();
+        self.early =
+            std::mem::take(&mut self.early).into_iter().filter(|it| self.early_sandbox(it).is_some()).collect();
         let now = self.decide();
         let before = &self.decisions;
         let all = before.accepted.keys().chain(now.accepted.keys());
@@ -183,16 +190,43 @@ impl Ledger {
     fn claim(&self, pod: &ObjectRef) -> Option<&Sandbox> {
         let owner = self.owners.get(pod)?;
         let sandbox = self.sandboxes.get(owner.node.as_ref()?)?.get(pod)?;
-        let uids = self.pending.get(pod).and_then(|pending| pending.uid.as_ref()).zip(sandbox.uid.as_ref());
         let is_published = sandbox.addresses.iter().any(|address| owner.addresses.contains(address));
-        (!is_published && uids.is_none_or(|(own, claimed)| own == claimed)).then_some(sandbox)
+        (!is_published && self.has_uid_of(pod, sandbox)).then_some(sandbox)
+    }
+
+    fn has_uid_of(&self, pod: &ObjectRef, sandbox: &Sandbox) -> bool {
+        let uids = self.pending.get(pod).and_then(|pending| pending.uid.as_ref()).zip(sandbox.uid.as_ref());
+        uids.is_none_or(|(own, claimed)| own == claimed)
+    }
+
+    /// A node's enrolled sandbox, if the source does not have its pod on that node.
+    fn early_sandbox(&self, (node, pod): &(String, ObjectRef)) -> Option<&Sandbox> {
+        let sandbox = self.sandboxes.get(node)?.get(pod)?;
+        let is_known = self.owners.node_of(pod) == Some(node) && self.has_uid_of(pod, sandbox);
+        (sandbox.mode.is_enrolled() && !is_known).then_some(sandbox)
+    }
+
+    /// The addresses of the early sandboxes, each with its node. A node's report is the only time at which its pods wait
+    /// for the other gateways, so those must learn of the addresses then, and not when the source has the pods.
+    fn early_addresses(&self) -> impl Iterator<Item = (IpAddr, String)> {
+        self.early.iter().flat_map(move |early @ (node, pod)| {
+            // A sandbox that outlives its pod must not hold up the next pod at its address.
+            let is_shared = move |address: &IpAddr| {
+                let mut all = self.sandboxes.get(node).into_iter().flatten();
+                all.any(|(other, sandbox)| other != pod && sandbox.addresses.contains(address))
+            };
+            let addresses = self.early_sandbox(early).into_iter().flat_map(|sandbox| &sandbox.addresses);
+            addresses
+                .filter(move |it| self.owners.availability(node, **it) != Availability::Forbidden && !is_shared(it))
+                .map(|address| (*address, node.clone()))
+        })
     }
 
     fn decide(&self) -> Decisions {
         let mut claims = Vec::from_iter(self.open.iter().filter_map(|pod| Some((pod, self.claim(pod)?))));
         // Of two claims to one address, the accepted one stays.
         claims.sort_by_key(|(pod, sandbox)| self.decisions.accepted.get(*pod) != Some(&sandbox.addresses));
-        let mut decisions = Decisions::default();
+        let mut decisions = Decisions { contested: self.early_addresses().collect(), ..Decisions::default() };
         let mut taken = BTreeSet::new();
         for (pod, Sandbox { addresses, mode, .. }) in claims {
             let node = self.owners.node_of(pod).unwrap_or_default();

@@ -129,6 +129,33 @@ fn the_address_of_another_nodes_pod_is_contested_only_once_that_pod_terminates()
 }
 
 #[test]
+fn the_address_of_a_pod_that_the_source_lacks_is_contested_until_the_pod_is_published() {
+    let mut ledger = ledger();
+    ledger.set_sandboxes("n1".to_owned(), &[sandbox("early", "10.0.1.3")]);
+    assert_eq!(planned(&mut ledger, Vec::new()), ["[10.0.1.3] []"]);
+    let mut changes = vec![pod("early", "n1", None)];
+    assert_eq!(ledger.apply(&mut changes), [(Key::new(Kind::ADDRESS_PLAN, "", "n1"), None)]);
+    assert_eq!(changes.len(), 2);
+}
+
+#[test]
+fn a_sandbox_without_a_pod_contests_nothing_that_is_in_use() {
+    for sandboxes in [
+        vec![sandbox("early", "10.0.2.2")],
+        vec![sandbox("early", "10.96.0.5")],
+        vec![sandbox("early", "203.0.113.1")],
+        vec![sandbox("deleted", "10.0.1.2"), sandbox("near", "10.0.1.2")],
+    ] {
+        let mut ledger = ledger();
+        ledger.set_sandboxes("n1".to_owned(), &sandboxes);
+        assert!(planned(&mut ledger, Vec::new()).is_empty(), "{sandboxes:?}");
+    }
+    let mut ledger = ledger();
+    claim(&mut ledger, "n1", sandbox("near", "10.0.1.2"));
+    assert!(planned(&mut ledger, vec![(pod("near", "n1", None).0, None)]).is_empty());
+}
+
+#[test]
 fn the_range_of_services_is_inferred_unless_it_is_known_or_too_large() {
     let service =
         |address: &str| object("Service", "db", json!({"clusterIP": address, "ports": [{"port": 80}]}), json!({}));
