@@ -145,7 +145,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Full read of the directory", time, "control/src/session.rs", "RESCAN_INTERVAL"),
     ("Object in a manifest", size, "api/src/manifests/mod.rs", "MAX_OBJECT"),
     ("Objects in the directory", count, "api/src/manifests/mod.rs", "MAX_OBJECTS"),
-    ("Gossip members", count, "replica/src/gossip/members.rs", "MAX_MEMBERS"),
+    ("Gossip members", count, "core/src/replica/mod.rs", "MAX_MEMBERS"),
     ("List of members in a gossip message", size, "replica/src/gossip/admission.rs", "MAX_DIGEST_BYTES"),
     ("Pause between announced revisions", time, "replica/src/gossip/pace.rs", "HEAD_PAUSE_EACH"),
     ("Followers of one peer", count, "replica/src/replicate/server.rs", "MAX_SESSIONS"),

@@ -32,11 +32,21 @@ pub use follow::{Follow, SILENCE_TIMEOUT, STALL_TIMEOUT, SourceDecision, Sources
 pub use outside_addresses::{MAX_OUTSIDE_ADDRESSES, OutsideList, OutsideLists};
 pub use pace::{CommitPace, commit_interval};
 pub use quarantine::{CrashOutcome, ResourceFingerprint, Suspects};
-pub use relays::{DEFAULT_RELAYS, MAX_RELAYED, Relays};
+pub use relays::{DEFAULT_RELAYS, Joined, MAX_RELAYED, Relays};
 pub use serve::{FollowerState, MAX_SNAPSHOTS, MAX_WAITING, Serve, SlotDecision, SnapshotSlots};
 pub use source::{Source, SourceBackoff, choose_source};
 
+use std::time::Duration;
+
 use crate::snapshot::{Digest, SnapshotId};
+
+/// The most members of a mesh.
+pub const MAX_MEMBERS: usize = 8192;
+
+/// A backoff that begins at `first`, and doubles with each earlier failure up to `max`.
+fn backoff(first: Duration, earlier_failures: u32, max: Duration) -> Duration {
+    first.saturating_mul(1 << earlier_failures.min(10)).min(max)
+}
 
 /// The applied state of a replica: snapshot ID, root digests and fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]

@@ -7,12 +7,13 @@ use std::hash::Hash;
 use std::net::IpAddr;
 use std::time::{Duration, Instant};
 
+use super::MAX_MEMBERS;
 use crate::collections::HashMap;
 
 /// The most addresses in a list. A gateway that uses more counts as using all.
 pub const MAX_OUTSIDE_ADDRESSES: usize = 256;
 /// The most lists that are kept: those of two processes on each node of the largest mesh.
-const MAX_LISTS: usize = 16_384;
+const MAX_LISTS: usize = 2 * MAX_MEMBERS;
 /// A gateway sends a list each minute, so one of this age is from a process that has ended.
 const LIST_LIFE: Duration = Duration::from_secs(600);
 /// The most time from the making of a list until the leader has it. It exceeds the timeout of the call.

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use crate::snapshot::SnapshotId;
+
 /// The maximum number of relays, unless it is configured.
 pub const DEFAULT_RELAYS: usize = 128;
 /// The maximum number of followers of one relay.
@@ -22,36 +24,74 @@ pub struct Relays<N, T> {
     by_stream: BTreeMap<u64, Relay<N, T>>,
 }
 
+/// The versions at the time when a follower connected to the leader.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Joined {
+    held: SnapshotId,
+    head: SnapshotId,
+}
+
+impl Joined {
+    /// From the follower's version and the leader's.
+    pub fn new(held: SnapshotId, head: SnapshotId) -> Self {
+        Joined { held, head }
+    }
+
+    /// Whether a follower that has applied this version has caught up once.
+    pub fn is_reached_by(self, applied: SnapshotId) -> bool {
+        applied >= self.head
+    }
+
+    /// Whether the follower's log is known to have a version. It got those in between as one merged delta.
+    fn has_logged(self, version: SnapshotId) -> bool {
+        version == self.held || version >= self.head
+    }
+}
+
 #[derive(Debug)]
 struct Relay<N, T> {
     node: N,
     zone: String,
+    joined: Joined,
     /// Whether it has caught up with the leader once.
     is_ready: bool,
     avoided_until: Option<Instant>,
     /// By ticket.
-    followers: BTreeMap<u64, Relayed<T>>,
+    followers: BTreeMap<u64, Relayed<N, T>>,
+    /// The nodes that count as its load, each with its ticket. A node that has come back to the leader does not.
+    load: BTreeMap<N, u64>,
+}
+
+impl<N: Ord, T> Relay<N, T> {
+    fn release(&mut self, ticket: u64) {
+        if let Some(Relayed { node, .. }) = self.followers.remove(&ticket)
+            && self.load.get(&node) == Some(&ticket)
+        {
+            self.load.remove(&node);
+        }
+    }
 }
 
 #[derive(Debug)]
-struct Relayed<T> {
+struct Relayed<N, T> {
+    node: N,
     record: T,
     /// The time of the redirect, until the follower has arrived.
     redirected_at: Option<Instant>,
 }
 
-impl<N: PartialEq, T> Relays<N, T> {
+impl<N: Ord + Clone, T> Relays<N, T> {
     /// Starts without relays, and accepts at most `max`.
     pub fn new(max: usize) -> Self {
         Relays { max, by_stream: BTreeMap::new() }
     }
 
     /// Makes a follower a relay if one is lacking, and returns whether it did. A relay is never redirected.
-    pub fn accept(&mut self, stream: u64, node: N, zone: &str) -> bool {
+    pub fn accept(&mut self, stream: u64, node: N, zone: &str, joined: Joined) -> bool {
         let is_accepted = self.by_stream.len() < self.max && !self.by_stream.contains_key(&stream);
         if is_accepted {
-            let relay =
-                Relay { node, zone: zone.to_owned(), is_ready: false, avoided_until: None, followers: BTreeMap::new() };
+            let (zone, followers, load) = (zone.to_owned(), BTreeMap::new(), BTreeMap::new());
+            let relay = Relay { node, zone, joined, is_ready: false, avoided_until: None, followers, load };
             self.by_stream.insert(stream, relay);
         }
         is_accepted
@@ -61,6 +101,14 @@ impl<N: PartialEq, T> Relays<N, T> {
     pub fn set_ready(&mut self, stream: u64) {
         if let Some(relay) = self.by_stream.get_mut(&stream) {
             relay.is_ready = true;
+        }
+    }
+
+    /// Records that a node has opened a stream to the leader. A peer that has just started does so right after its
+    /// redirect if gossip has not told it of the relay. The redirect stays valid, because the stream may be an old one.
+    pub fn returned(&mut self, node: &N) {
+        for relay in self.by_stream.values_mut() {
+            relay.load.remove(node);
         }
     }
 
@@ -77,33 +125,43 @@ impl<N: PartialEq, T> Relays<N, T> {
     }
 
     /// The stream and the node of the relay to which a follower should go, if any relay can take it.
-    pub fn choose(&self, follower: &N, zone: &str, now: Instant) -> Option<(u64, &N)> {
+    ///
+    /// With `delta_from`, there is none if that relay may be unable to send a delta from this version. No other relay
+    /// is chosen then, because the few that have a version would get all its followers.
+    pub fn choose(&self, follower: &N, zone: &str, delta_from: Option<SnapshotId>, now: Instant) -> Option<(u64, &N)> {
         let usable = self.by_stream.iter().filter(|(_, relay)| {
             let is_avoided = relay.avoided_until.is_some_and(|until| now < until);
             relay.is_ready && !is_avoided && relay.followers.len() < MAX_RELAYED && relay.node != *follower
         });
-        let cost = |relay: &Relay<N, T>| relay.followers.len() + usize::from(relay.zone != zone) * OTHER_ZONE_PENALTY;
-        usable.min_by_key(|(_, relay)| cost(relay)).map(|(stream, relay)| (*stream, &relay.node))
+        let cost = |relay: &Relay<N, T>| relay.load.len() + usize::from(relay.zone != zone) * OTHER_ZONE_PENALTY;
+        let (stream, relay) = usable.min_by_key(|(_, relay)| cost(relay))?;
+        delta_from.is_none_or(|version| relay.joined.has_logged(version)).then_some((*stream, &relay.node))
     }
 
     /// Records that a follower is redirected to a relay, where `ticket` identifies it.
-    pub fn assign(&mut self, stream: u64, ticket: u64, record: T, now: Instant) {
+    pub fn assign(&mut self, stream: u64, ticket: u64, node: N, record: T, now: Instant) {
         let Some(relay) = self.by_stream.get_mut(&stream) else { return };
-        relay.followers.retain(|_, follower| follower.redirected_at.is_none_or(|since| now < since + ARRIVAL_TIMEOUT));
-        relay.followers.insert(ticket, Relayed { record, redirected_at: Some(now) });
+        let is_lost = |follower: &Relayed<N, T>| follower.redirected_at.is_some_and(|at| now >= at + ARRIVAL_TIMEOUT);
+        let lost = Vec::from_iter(relay.followers.iter().filter(|(_, it)| is_lost(it)).map(|(ticket, _)| *ticket));
+        lost.into_iter().for_each(|ticket| relay.release(ticket));
+        relay.load.insert(node.clone(), ticket);
+        relay.followers.insert(ticket, Relayed { node, record, redirected_at: Some(now) });
     }
 
     /// The record of a follower whose message a relay has forwarded. The follower now counts as arrived.
     pub fn arrived(&mut self, stream: u64, ticket: u64) -> Option<&mut T> {
-        let follower = self.by_stream.get_mut(&stream)?.followers.get_mut(&ticket)?;
-        follower.redirected_at = None;
+        let relay = self.by_stream.get_mut(&stream)?;
+        let follower = relay.followers.get_mut(&ticket)?;
+        if follower.redirected_at.take().is_some() {
+            relay.load.insert(follower.node.clone(), ticket);
+        }
         Some(&mut follower.record)
     }
 
     /// Drops the record of a follower that has left its relay.
     pub fn release(&mut self, stream: u64, ticket: u64) {
         if let Some(relay) = self.by_stream.get_mut(&stream) {
-            relay.followers.remove(&ticket);
+            relay.release(ticket);
         }
     }
 }
@@ -117,12 +175,12 @@ mod tests {
     /// Connects a node as the leader would. Returns its relay, or `None` if it follows the leader.
     fn connect(relays: &mut Relays<u64, ()>, node: u64, now: Instant) -> Option<u64> {
         let zone = ZONES[node as usize % ZONES.len()];
-        if relays.accept(node, node, zone) {
+        if relays.accept(node, node, zone, Joined::default()) {
             relays.set_ready(node);
             return None;
         }
-        let (stream, _) = relays.choose(&node, zone, now)?;
-        relays.assign(stream, node, (), now);
+        let (stream, _) = relays.choose(&node, zone, None, now)?;
+        relays.assign(stream, node, node, (), now);
         Some(stream)
     }
 
@@ -136,15 +194,40 @@ mod tests {
     }
 
     #[test]
+    fn a_redirect_that_was_not_followed_is_no_load() {
+        let (mut relays, now) = (Relays::new(2), Instant::now());
+        assert_eq!([0, 3].map(|node| connect(&mut relays, node, now)), [None, None]);
+        for node in [6, 9, 12, 15] {
+            for ticket in [node + 1, node + 2] {
+                relays.returned(&node);
+                let (stream, _) = relays.choose(&node, "a", None, now).unwrap();
+                relays.assign(stream, ticket, node, (), now);
+            }
+        }
+        let followed = |stream| [8, 11, 14, 17].iter().filter(|it| relays.arrived(stream, **it).is_some()).count();
+        assert_eq!([0, 3].map(followed), [2, 2]);
+    }
+
+    #[test]
     fn a_relay_gets_no_followers_while_it_is_behind_failing_or_full() {
         let (mut relays, now) = (Relays::new(1), Instant::now());
-        assert!(relays.accept(0, 0, "a"));
+        assert!(relays.accept(0, 0, "a", Joined::default()));
         assert_eq!(connect(&mut relays, 1, now), None);
         relays.set_ready(0);
         relays.report_failure(0, now);
         assert_eq!(connect(&mut relays, 1, now), None);
         let later = now + FAILURE_BACKOFF;
         assert_eq!((1..2000).filter_map(|node| connect(&mut relays, node, later)).count(), MAX_RELAYED);
+    }
+
+    #[test]
+    fn a_delta_is_left_only_to_a_relay_that_has_had_its_base() {
+        let (mut relays, now) = (Relays::<_, ()>::new(1), Instant::now());
+        let version = |rev| SnapshotId { epoch: 1, rev };
+        relays.accept(0, 0, "a", Joined::new(version(2), version(4)));
+        relays.set_ready(0);
+        let is_redirected = |rev| relays.choose(&1, "a", Some(version(rev)), now).is_some();
+        assert_eq!([1, 2, 3, 4, 5].map(is_redirected), [false, true, false, true, true]);
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use super::AppliedState;
+use super::{AppliedState, backoff};
 use crate::snapshot::SnapshotId;
 
 /// The backoff after a source sent invalid data.
@@ -71,7 +71,7 @@ impl<N: Ord + Clone> SourceBackoff<N> {
     /// Records that the source is unreachable or its stream failed. `jitter` is random.
     pub fn unreachable(&mut self, node: &N, now: Instant, jitter: u64) {
         let entry = self.entry(node, now);
-        let full = BACKOFF_MIN.saturating_mul(1 << entry.failures.min(10)).min(BACKOFF_MAX);
+        let full = backoff(BACKOFF_MIN, entry.failures, BACKOFF_MAX);
         // Wait half the backoff, plus a random part of the other half.
         let half = full / 2;
         let random = Duration::from_nanos(jitter % (half.as_nanos() as u64 + 1));
@@ -83,7 +83,7 @@ impl<N: Ord + Clone> SourceBackoff<N> {
     /// applied, so false claims have less and less effect.
     pub fn useless(&mut self, node: &N, now: Instant) {
         let entry = self.entry(node, now);
-        entry.until = now + INVALID_DATA_BACKOFF.saturating_mul(1 << entry.stalls.min(10)).min(STALL_BACKOFF_MAX);
+        entry.until = now + backoff(INVALID_DATA_BACKOFF, entry.stalls, STALL_BACKOFF_MAX);
         entry.stalls = entry.stalls.saturating_add(1);
     }
 

@@ -1,6 +1,6 @@
 //! Relays on the simulated streams: redirects, and the way of acknowledgements to the leader.
 
-use meshgate_core::replica::SyncEnd;
+use meshgate_core::replica::{Joined, SyncEnd};
 use meshgate_core::snapshot::SnapshotId;
 
 use crate::model::Node;
@@ -36,7 +36,7 @@ impl World {
     }
 
     /// Handles a hello at the server. Returns false if the stream is refused.
-    pub fn admit(&mut self, id: u64, relaying: Relaying) -> bool {
+    pub fn admit(&mut self, id: u64, held: SnapshotId, relaying: Relaying) -> bool {
         let Some(stream) = self.streams.get(&id) else { return false };
         let (server, follower) = (stream.server, stream.follower);
         let (clock, is_old) = (self.clock(server), self.peers[server].old_version);
@@ -45,7 +45,9 @@ impl World {
             return false;
         }
         relaying.failed.into_iter().for_each(|stream| process.relays.report_failure(stream, clock));
-        if relaying.offers && !is_old && process.relays.accept(id, follower, "") {
+        process.relays.returned(&follower);
+        let joined = Joined::new(held, process.owner.held().id);
+        if relaying.offers && !is_old && process.relays.accept(id, follower, "", joined) {
             return true;
         }
         if let Some(stream) = self.streams.get_mut(&id) {
@@ -56,13 +58,13 @@ impl World {
     }
 
     /// Redirects a follower if it accepts that and a relay can take it. Returns whether it is redirected.
-    pub fn redirect(&mut self, id: u64) -> bool {
+    pub fn redirect(&mut self, id: u64, delta_from: Option<SnapshotId>) -> bool {
         let Some(stream) = self.streams.get(&id).filter(|stream| stream.accepts_redirect) else { return false };
         let (server, follower) = (stream.server, stream.follower);
         let clock = self.clock(server);
         let Some(process) = self.process(server) else { return false };
-        let Some((stream, &relay)) = process.relays.choose(&follower, "", clock) else { return false };
-        process.relays.assign(stream, id, follower, clock);
+        let Some((stream, &relay)) = process.relays.choose(&follower, "", delta_from, clock) else { return false };
+        process.relays.assign(stream, id, follower, follower, clock);
         if let Some(stream) = self.streams.get_mut(&id) {
             stream.serving = None;
         }

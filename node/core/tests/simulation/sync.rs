@@ -253,7 +253,7 @@ impl World {
         match request {
             Request::Hello { held, full, relaying } => {
                 stream.serving = Some(FollowerState::new(held, full));
-                if !self.admit(id, relaying) {
+                if !self.admit(id, held, relaying) {
                     return self.close_server(id, true);
                 }
                 self.serve(id);
@@ -289,7 +289,7 @@ impl World {
 
     /// Sends a follower what it is missing, for as long as it keeps reading.
     pub fn serve(&mut self, id: u64) {
-        let (now, prefers_relay) = (self.now, self.rng.chance(500));
+        let now = self.now;
         let Some(stream) = self.streams.get(&id).filter(|stream| !stream.server_gone) else { return };
         let server = stream.server;
         let Some(serving) = stream.serving else { return };
@@ -308,12 +308,11 @@ impl World {
         let Some(head) = process.head else { return self.announce(id) };
         match serving.next(head.id) {
             Serve::Nothing => {
-                if !self.redirect(id) {
+                if !self.redirect(id, None) {
                     self.announce(id);
                 }
             }
-            // The leader leaves the delta to a relay whose log it knows to reach back far enough.
-            Serve::Delta if prefers_relay && self.redirect(id) => {}
+            Serve::Delta if self.redirect(id, Some(serving.sent())) => {}
             Serve::Delta => match self.delta(server, serving.sent()) {
                 Some(frame) => {
                     if let Some(serving) = self.streams.get_mut(&id).and_then(|stream| stream.serving.as_mut()) {
@@ -337,7 +336,7 @@ impl World {
 
     fn ask_turn(&mut self, id: u64, server: Node) {
         let now = self.now;
-        if self.redirect(id) {
+        if self.redirect(id, None) {
             return;
         }
         // A node has one place in the queue: its newer stream replaces the older one.

@@ -12,7 +12,7 @@ use super::flags::NodeFlags;
 use super::metadata::{LeaderClaim, NodeMetadata};
 
 /// Maximum instances in the member list.
-pub const MAX_MEMBERS: usize = 8192;
+pub const MAX_MEMBERS: usize = meshgate_core::replica::MAX_MEMBERS;
 
 /// One instance of a node.
 #[derive(Clone, Debug, PartialEq)]

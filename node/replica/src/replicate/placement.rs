@@ -1,10 +1,9 @@
 //! The leader's side of relays: it redirects followers, and takes their acknowledgements from their relays.
 
-use std::collections::HashMap;
 use std::time::Instant;
 
 use bytes::Bytes;
-use meshgate_core::replica::Relays;
+use meshgate_core::replica::{Joined, Relays};
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
@@ -22,31 +21,13 @@ const MAX_ZONE: usize = 63;
 /// The relays of this peer, which has any only while followers take it for the leader.
 pub(super) struct RelayTable {
     relays: Mutex<Relays<NodeName, RelayedFollower>>,
-    /// By the relay's stream. It is locked after `relays`.
-    joined: Mutex<HashMap<u64, Joined>>,
-    /// The number of relayed followers.
+    /// The number of followers that have arrived at a relay.
     relayed: Gauge,
 }
 
 impl RelayTable {
     pub(super) fn new(max_relays: usize, relayed: Gauge) -> Self {
-        RelayTable { relays: Mutex::new(Relays::new(max_relays)), joined: Mutex::default(), relayed }
-    }
-}
-
-/// The versions at the time when a follower connected.
-#[derive(Clone, Copy)]
-pub(super) struct Joined {
-    /// The follower's.
-    pub(super) held: SnapshotId,
-    /// This peer's.
-    pub(super) head: SnapshotId,
-}
-
-impl Joined {
-    /// Whether the follower's log is known to have a version, from which it can thus send a delta.
-    fn has_logged(self, version: SnapshotId) -> bool {
-        version == self.held || version >= self.head
+        RelayTable { relays: Mutex::new(Relays::new(max_relays)), relayed }
     }
 }
 
@@ -55,6 +36,8 @@ struct RelayedFollower {
     session: FollowerSession,
     seal: AckSeal,
     relayed: Gauge,
+    /// Whether `relayed` counts it.
+    has_arrived: bool,
 }
 
 impl RelayedFollower {
@@ -63,6 +46,7 @@ impl RelayedFollower {
             meshgate_runtime::warn_throttled!("a relay forwarded an acknowledgement that its follower did not send");
             return;
         }
+        self.relayed.inc_by((!std::mem::replace(&mut self.has_arrived, true)).into());
         match pb::Ack::decode(sealed.ack.clone()) {
             Ok(ack) if !sealed.ack.is_empty() => self.session.ack(frames::read_ack(ack)),
             _ => self.session.arrived(),
@@ -72,7 +56,7 @@ impl RelayedFollower {
 
 impl Drop for RelayedFollower {
     fn drop(&mut self) {
-        self.relayed.dec();
+        self.relayed.dec_by(self.has_arrived.into());
     }
 }
 
@@ -96,9 +80,10 @@ pub(super) struct Placement<'a> {
 
 impl<'a> Placement<'a> {
     pub(super) fn new(table: &'a RelayTable, node: &'a NodeName, hello: &pb::FollowRequest, joined: Joined) -> Self {
-        if let Some(stream) = hello.failed_stream {
-            table.relays.lock().report_failure(stream, Instant::now());
-        }
+        let mut relays = table.relays.lock();
+        relays.returned(node);
+        hello.failed_stream.into_iter().for_each(|stream| relays.report_failure(stream, Instant::now()));
+        drop(relays);
         let state = Mutex::new(State { accepts_redirect: hello.accepts_redirect, ..State::default() });
         let zone = hello.zone.chars().take(MAX_ZONE).collect();
         Placement { table, node, zone, offered_stream: hello.offered_stream, joined, state }
@@ -108,7 +93,7 @@ impl<'a> Placement<'a> {
     pub(super) fn take(&self, request: &pb::FollowRequest, applied: Option<SnapshotId>) {
         let state = &mut *self.state.lock();
         state.accepts_redirect |= request.accepts_redirect;
-        state.has_caught_up |= applied >= Some(self.joined.head);
+        state.has_caught_up |= applied.is_some_and(|applied| self.joined.is_reached_by(applied));
         let Some(stream) = state.relay else { return };
         let mut relays = self.table.relays.lock();
         if state.has_caught_up {
@@ -128,28 +113,29 @@ impl<'a> Placement<'a> {
             return None;
         }
         let (mut relays, now) = (self.table.relays.lock(), Instant::now());
-        state.relay = self.offered_stream.filter(|stream| relays.accept(*stream, self.node.clone(), &self.zone));
+        state.relay =
+            self.offered_stream.filter(|stream| relays.accept(*stream, self.node.clone(), &self.zone, self.joined));
         if let Some(stream) = state.relay {
-            self.table.joined.lock().insert(stream, self.joined);
             if state.has_caught_up {
                 relays.set_ready(stream);
             }
             return None;
         }
-        let (stream, relay) = state.accepts_redirect.then(|| relays.choose(self.node, &self.zone, now))??;
-        let joined = *self.table.joined.lock().get(&stream)?;
-        if delta_from.is_some_and(|version| !joined.has_logged(version)) {
-            return None;
-        }
+        let (stream, relay) =
+            state.accepts_redirect.then(|| relays.choose(self.node, &self.zone, delta_from, now))??;
         let mut redirect = pb::Redirect::default();
         redirect.relay = relay.to_string();
         redirect.stream = stream;
         redirect.ticket = rand::random();
         redirect.key = Bytes::copy_from_slice(&rand::random::<[u8; 32]>());
         let seal = AckSeal::new(&redirect)?;
-        let follower = RelayedFollower { session: session.hand_over(), seal, relayed: self.table.relayed.clone() };
-        follower.relayed.inc();
-        relays.assign(stream, redirect.ticket, follower, now);
+        let follower = RelayedFollower {
+            session: session.hand_over(),
+            seal,
+            relayed: self.table.relayed.clone(),
+            has_arrived: false,
+        };
+        relays.assign(stream, redirect.ticket, self.node.clone(), follower, now);
         Some(redirect)
     }
 }
@@ -157,9 +143,7 @@ impl<'a> Placement<'a> {
 impl Drop for Placement<'_> {
     fn drop(&mut self) {
         if let Some(stream) = self.state.get_mut().relay {
-            let mut relays = self.table.relays.lock();
-            relays.remove(stream);
-            self.table.joined.lock().remove(&stream);
+            self.table.relays.lock().remove(stream);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::BoxStream;
-use meshgate_core::replica::{FollowerState, Serve};
+use meshgate_core::replica::{FollowerState, Joined, Serve};
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
@@ -15,10 +15,11 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout, timeout_at};
 use tonic::Status;
 
-use super::delta_log::Delta;
+use super::delta_log::{Delta, MAX_PLAIN_BYTES};
 use super::frames::{self, Hello};
-use super::placement::{Joined, Placement};
+use super::placement::Placement;
 use super::registry::FollowerSession;
+use super::rpc::MAX_MESSAGE_BYTES;
 use super::server::MeshService;
 use super::transfer::{self, Compressed};
 use super::types::Applied;
@@ -75,12 +76,7 @@ impl SyncSession {
         tracing::info!(node = %self.node, instance = %hello.instance, held = %hello.held, "a follower connected");
         let link = Link {
             follower: self.shared.registry.open(self.node.clone(), hello.instance, hello.fence),
-            placement: Placement::new(
-                &self.shared.relays,
-                &self.node,
-                &first,
-                Joined { held: hello.held, head: self.head() },
-            ),
+            placement: Placement::new(&self.shared.relays, &self.node, &first, Joined::new(hello.held, self.head())),
             uplink,
             resend: Notify::new(),
         };

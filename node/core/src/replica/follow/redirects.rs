@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{Sources, SyncEnd};
+use crate::replica::backoff;
 use crate::snapshot::SnapshotId;
 
 /// A relay is left if it has not delivered a snapshot version this long after the leader has announced it by gossip.
@@ -87,7 +88,7 @@ impl<N: PartialEq> Redirects<N> {
     fn fail(&mut self, now: Instant) {
         self.failures = self.failures.saturating_add(1);
         if let Some(doublings) = self.failures.checked_sub(MAX_FAILURES) {
-            self.declined_until = Some(now + MIN_STAY.saturating_mul(1 << doublings.min(10)).min(MAX_STAY));
+            self.declined_until = Some(now + backoff(MIN_STAY, doublings, MAX_STAY));
         }
     }
 }

@@ -257,7 +257,7 @@ fn a_follower_that_relays_keep_failing_stays_with_the_leader() {
         redirect(&mut follow, now);
         follow.ended(SyncEnd::Broken, now, 0);
         assert_eq!(follow.pick(&own(5), &announcing(5, 5), now, 0), Some("a"));
-        assert_eq!(follow.declines_redirects_until().unwrap_or(now), now + Duration::from_secs(seconds));
+        assert_eq!(follow.declines_redirects_until(), (seconds > 0).then(|| now + Duration::from_secs(seconds)));
     }
 }
 

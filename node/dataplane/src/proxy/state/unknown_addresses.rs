@@ -9,7 +9,7 @@ use std::net::IpAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use meshgate_core::replica::OutsideList;
+use meshgate_core::replica::{MAX_OUTSIDE_ADDRESSES, OutsideList};
 use meshgate_core::snapshot::{MeshMode, Sandbox};
 use meshgate_core::table::Table;
 use meshgate_identity::NodeName;
@@ -93,7 +93,7 @@ impl UnknownAddresses {
         let (serial, now) = (listed.map_or(0, |(serial, _)| serial + 1), Instant::now());
         *listed = Some((serial, now));
         entries.retain(|_, entry| now - entry.last_dialled < REMEMBERED_FOR);
-        OutsideList::new(serial, Some(entries.keys().copied().collect()))
+        OutsideList::new(serial, (entries.len() <= MAX_OUTSIDE_ADDRESSES).then(|| entries.keys().copied().collect()))
     }
 
     /// Records that another gateway checks its table with this one, because no leader responds to it. Call it before

@@ -133,6 +133,7 @@ async fn a_follower_that_cannot_reach_a_relay_stays_with_the_leader() {
         }
     }
     assert_eq!(mesh.followers[0].handles.followers.connected(), 1);
+    assert_eq!(value(&mesh.leader, RELAYED), 0);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
