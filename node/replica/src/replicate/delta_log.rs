@@ -26,8 +26,13 @@ const MAX_KEY_BYTES: usize = 4 * 1024 * 1024;
 const ENTRY_BYTES: usize = 80;
 /// A delta up to this size is logged even if the snapshot is small.
 const SMALL: usize = 256 * 1024;
-/// Maximum size of a delta. A follower that needs more gets a full snapshot.
-pub(super) const MAX_DELTA_BYTES: usize = 4 * 1024 * 1024;
+/// Maximum memory for the commits that are kept whole, unless there is only one.
+const MAX_RECENT_BYTES: usize = 4 * 1024 * 1024;
+/// Maximum size of a delta that is not packed. Peers of 0.3.0 and earlier accept no larger one.
+pub(super) const MAX_PLAIN_BYTES: usize = 4 * 1024 * 1024;
+/// Maximum size of a delta before it is packed. A follower that needs more gets a full snapshot. With 5,000 nodes, pods
+/// change about 10 MiB of resources in a minute, and a failover must not cost every follower a snapshot.
+pub(super) const MAX_DELTA_BYTES: usize = 32 * 1024 * 1024;
 
 /// A commit that is ready to be sent.
 #[derive(Debug)]
@@ -112,7 +117,7 @@ impl DeltaLog {
         }
         log.recent.push_back(Delta::new(commit, base));
         let memory = |recent: &VecDeque<Arc<Delta>>| recent.iter().map(|delta| delta.memory()).sum::<usize>();
-        while log.recent.len() > MAX_RECENT || log.recent.len() > 1 && memory(&log.recent) > MAX_DELTA_BYTES {
+        while log.recent.len() > MAX_RECENT || log.recent.len() > 1 && memory(&log.recent) > MAX_RECENT_BYTES {
             log.recent.pop_front();
         }
     }
@@ -145,7 +150,7 @@ impl DeltaLog {
         let commit = Commit { head: head.clone(), base: held, changes: keys.into_iter().map(current).collect() };
         let delta = Delta::new(Arc::new(commit), None);
         let log = &mut *self.0.lock();
-        if delta.bytes > MAX_DELTA_BYTES {
+        if delta.bytes > (snapshot.bytes() / 2).clamp(MAX_PLAIN_BYTES, MAX_DELTA_BYTES) {
             log.too_old = log.too_old.max(Some(held));
             return None;
         }
@@ -254,7 +259,16 @@ mod tests {
         let mut history = History::default();
         (0..20).for_each(|key| history.commit([key], 1024 * 1024, WHOLE));
         assert_eq!(history.log.0.lock().recent.len(), 3);
-        assert_eq!([16, 17].map(|held| history.since(held)), [None, Some(3)]);
+        assert_eq!(history.since(16), Some(4));
+    }
+
+    #[test]
+    fn a_delta_that_was_too_large_is_not_merged_again() {
+        let mut history = History::default();
+        (0..20).for_each(|key| history.commit([key], 1024 * 1024, WHOLE));
+        assert_eq!(history.since(9), None);
+        assert_eq!(history.log.0.lock().too_old, Some(head(9, 1).id()));
+        assert_eq!([8, 11].map(|held| history.since(held)), [None, Some(9)]);
     }
 
     #[test]

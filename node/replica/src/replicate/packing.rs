@@ -2,18 +2,23 @@
 //!
 //! This concerns only the transport. The follower verifies the unpacked delta against the signed digests, like any other.
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use meshgate_core::snapshot::Key;
 use meshgate_proto::replication as pb;
 use meshgate_proto::snapshot::Leaf;
-use meshgate_wire::{Commit, SignedHeader, Snapshot, key_from_proto};
+use meshgate_wire::{Commit, MAX_LEAVES, SignedHeader, Snapshot, key_from_proto};
 use prost::Message;
 use zstd::zstd_safe::{self, CCtx, DCtx};
 
-use super::rpc::MAX_MESSAGE_BYTES;
+use super::delta_log::MAX_DELTA_BYTES;
 
 /// The most bytes of earlier values that serve as the prefix. It is part of the wire format.
 const MAX_PREFIX_BYTES: usize = 4 * 1024 * 1024;
+
+/// The most bytes of keys, and of values, once they are decompressed. It leaves room for their framing.
+pub(super) const MAX_UNPACKED_BYTES: usize = MAX_DELTA_BYTES / 4 * 5;
+/// The first byte of each leaf in an encoded [`pb::Delta`]: field 3, with a length.
+const LEAF_TAG: u8 = 3 << 3 | 2;
 
 /// What the follower has before a delta.
 #[derive(Debug)]
@@ -90,13 +95,21 @@ fn compress(leaves: Vec<Leaf>, prefix: &[u8]) -> Option<Bytes> {
     Some(compressed.into())
 }
 
+/// Decodes one leaf at a time, because an empty leaf takes far more memory than it has bytes.
 fn decompress(compressed: &[u8], prefix: &[u8]) -> Option<Vec<Leaf>> {
     let size = usize::try_from(zstd_safe::get_frame_content_size(compressed).ok()??).ok()?;
-    let mut plain = (size <= MAX_MESSAGE_BYTES).then(|| Vec::with_capacity(size))?;
+    let mut plain = (size <= MAX_UNPACKED_BYTES).then(|| Vec::with_capacity(size))?;
     let mut context = DCtx::try_create()?;
     context.ref_prefix(prefix).ok()?;
     context.decompress(&mut plain, compressed).ok()?;
-    Some(pb::Delta::decode(Bytes::from(plain)).ok()?.leaves)
+    let (mut plain, mut leaves) = (Bytes::from(plain), Vec::new());
+    while let Ok(tag) = plain.try_get_u8() {
+        if tag != LEAF_TAG || leaves.len() == MAX_LEAVES {
+            return None;
+        }
+        leaves.push(Leaf::decode_length_delimited(&mut plain).ok()?);
+    }
+    Some(leaves)
 }
 
 #[cfg(test)]
@@ -162,7 +175,7 @@ pub(super) mod tests {
     #[test]
     fn oversized_and_damaged_deltas_are_refused() {
         let (snapshot, commit) = example(4000, 1);
-        let oversized = vec![Leaf { value: vec![0; MAX_MESSAGE_BYTES / 2].into(), ..Leaf::default() }; 3];
+        let oversized = vec![Leaf { value: vec![0; MAX_UNPACKED_BYTES / 2].into(), ..Leaf::default() }; 3];
         let intact = packed(&snapshot, &commit);
         for values in [compress(oversized, &[]).unwrap(), compress(Vec::new(), &[]).unwrap(), intact.values.slice(..20)]
         {
@@ -170,6 +183,12 @@ pub(super) mod tests {
             damaged.values = values;
             assert!(unpack(damaged, Some((&head(1, 1), &snapshot))).is_err());
         }
+    }
+
+    #[test]
+    fn the_number_of_leaves_is_bounded() {
+        let unpacked = |count| decompress(&compress(vec![Leaf::default(); count], &[]).unwrap(), &[]).is_some();
+        assert_eq!([MAX_LEAVES, MAX_LEAVES + 1].map(unpacked), [true, false]);
     }
 
     /// Another version of zstd may write other bytes, but must read the recorded ones.

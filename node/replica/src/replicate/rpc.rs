@@ -16,7 +16,7 @@ use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint};
 use tonic::{Code, Request, Status};
 
-use super::delta_log::MAX_DELTA_BYTES;
+use super::delta_log::MAX_PLAIN_BYTES;
 use super::types::{BoxedIo, Dialer, ForwardError};
 
 /// Timeout for connecting to a peer.
@@ -29,14 +29,14 @@ const FETCH_WAIT: Duration = Duration::from_millis(500);
 /// No further batch of keys is requested after this long. The keys received so far are returned.
 const FETCH_TOTAL: Duration = Duration::from_secs(1);
 
-/// Maximum message size: the largest delta, plus space for its envelope.
-pub(super) const MAX_MESSAGE_BYTES: usize = 2 * MAX_DELTA_BYTES;
+/// Maximum message size: the largest plain delta, plus space for its envelope.
+pub(super) const MAX_MESSAGE_BYTES: usize = 2 * MAX_PLAIN_BYTES;
 
 /// Maximum keys in one call.
 pub(super) const MAX_KEYS: usize = 64;
 
 /// The largest body of a forwarded call.
-pub(super) const MAX_FORWARD_BYTES: usize = MAX_DELTA_BYTES;
+pub(super) const MAX_FORWARD_BYTES: usize = MAX_PLAIN_BYTES;
 
 /// Connects to a peer's Mesh service.
 async fn connect(dialer: &dyn Dialer, node: &NodeName, addr: SocketAddr) -> io::Result<MeshClient<Channel>> {

@@ -11,6 +11,7 @@ use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
 use pb::sync_request::Message;
+use prost::Message as _;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout, timeout_at};
 use tonic::Status;
@@ -34,6 +35,8 @@ const STALL: Duration = Duration::from_secs(15);
 
 /// Deltas of at least this size are sent to a limited number of followers at a time.
 pub(super) const LARGE_DELTA: usize = 256 * 1024;
+/// The values of a packed delta are sent in parts of this size, because a stream keeps the buffer of its largest message.
+const PART_BYTES: usize = 16 * 1024;
 
 /// The requests of a stream.
 pub(super) type Requests = BoxStream<'static, Result<pb::FollowRequest, Status>>;
@@ -113,8 +116,10 @@ impl SyncSession {
             }
             let delta =
                 now.filter(|_| next == Serve::Delta).and_then(|now| self.delta(serving.sent(), &now, is_current));
-            if let Some(delta) = delta {
-                serving.has(self.send_delta(delta, &mut tick).await?);
+            if let Some(delta) = delta
+                && let Some(sent) = self.send_delta(delta, &mut tick).await?
+            {
+                serving.has(sent);
                 tick.reset();
             } else if let Some(redirect) = link.placement.place(&link.follower, None) {
                 // Any relay can send a full snapshot.
@@ -142,22 +147,30 @@ impl SyncSession {
         next.or_else(|| self.shared.log.since(held, &now.head, &now.snapshot))
     }
 
-    /// Returns the version that was sent.
-    async fn send_delta(&self, delta: Arc<Delta>, tick: &mut Interval) -> Result<SnapshotId, FollowerGone> {
+    /// Returns the version that was sent, or `None` if the delta is too large for the follower.
+    async fn send_delta(&self, delta: Arc<Delta>, tick: &mut Interval) -> Result<Option<SnapshotId>, FollowerGone> {
         let (head, can_unpack) = (delta.commit.head.id(), self.can_unpack);
-        if delta.bytes < LARGE_DELTA {
-            self.send(delta_frame(&delta, can_unpack)).await?;
+        let (frames, turn) = if delta.bytes < LARGE_DELTA {
+            (delta_frames(&delta, can_unpack), None)
         } else {
-            let _turn = self.with_keep_alive(tick, self.shared.large_deltas.acquire()).await?;
-            let encoding = tokio::task::spawn_blocking(move || delta_frame(&delta, can_unpack));
-            self.send(self.with_keep_alive(tick, encoding).await?.map_err(|_| FollowerGone)?).await?;
+            let turn = self.with_keep_alive(tick, self.shared.large_deltas.acquire()).await?;
+            let encoding = tokio::task::spawn_blocking(move || delta_frames(&delta, can_unpack));
+            (self.with_keep_alive(tick, encoding).await?.map_err(|_| FollowerGone)?, Some(turn))
+        };
+        if frames.is_empty() {
+            return Ok(None);
+        }
+        for frame in frames {
+            self.send(frame).await?;
+        }
+        if turn.is_some() {
             // Hold the permit until the delta has left. The queue holds one frame, so the second keep-alive is accepted
             // only when the connection has capacity again.
             self.announce().await?;
             self.announce().await?;
         }
         self.shared.metrics.sent("delta");
-        Ok(head)
+        Ok(Some(head))
     }
 
     /// Sends a full snapshot to a follower that has at most `held`, and returns that snapshot.
@@ -234,11 +247,24 @@ impl SyncSession {
     }
 }
 
-fn delta_frame(delta: &Delta, can_unpack: bool) -> pb::FollowResponse {
-    let mut frame = pb::FollowResponse::default();
-    frame.packed = can_unpack.then(|| delta.packed()).flatten();
-    frame.base = frame.packed.is_none().then(|| frames::delta(&delta.commit));
-    frame
+/// The frames of a delta. There are none if it is too large for the follower.
+fn delta_frames(delta: &Delta, can_unpack: bool) -> Vec<pb::FollowResponse> {
+    let Some(mut packed) = can_unpack.then(|| delta.packed()).flatten() else {
+        return Vec::from_iter((delta.bytes <= MAX_PLAIN_BYTES).then(|| frames::delta(&delta.commit).into()));
+    };
+    let mut frames = Vec::new();
+    while packed.values.len() > PART_BYTES {
+        let mut part = pb::FollowResponse::default();
+        part.values_part = packed.values.split_to(PART_BYTES);
+        frames.push(part);
+    }
+    let mut last = pb::FollowResponse::default();
+    last.packed = Some(packed);
+    if last.encoded_len() > MAX_MESSAGE_BYTES {
+        return Vec::new();
+    }
+    frames.push(last);
+    frames
 }
 
 impl Link<'_> {

@@ -71,6 +71,29 @@ async fn a_large_delta_reaches_more_followers_than_get_it_at_once() {
     leader.shows("meshgate_config_sent_total{kind=\"delta\"} 20").await;
 }
 
+/// Such a commit is the first of a new leader in a cluster of thousands of nodes.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_commit_of_megabytes_is_a_delta_for_all_but_released_followers() {
+    let dir = tempdir().unwrap();
+    let (leader, follower) = (Peer::start("a", dir.path()).await, Peer::start("b", dir.path()).await);
+    follower.see(Some("a"), vec![leader.info(SnapshotId::default())]);
+    let mut history = Leader::new(1);
+    let megabytes = |count: usize| Vec::from_iter((0..count).map(|number| put(&format!("s{number}"), 1_000_000)));
+    for count in [20, 9] {
+        leader.handles.commits.send(history.commit(megabytes(count))).await.unwrap();
+        leader.acknowledged(history.id, &["b"]).await;
+    }
+    leader.shows("meshgate_config_sent_total{kind=\"delta\"} 1").await;
+
+    let mut released = follow_by_hand("released", &leader, SnapshotId { rev: 1, ..history.id }).await;
+    let mut next = async || tokio::time::timeout(WAIT, released.message()).await.unwrap().unwrap().unwrap().message;
+    let mut first = next().await;
+    while matches!(first, Some(pb::sync_response::Message::Announce(_))) {
+        first = next().await;
+    }
+    assert!(matches!(first, Some(pb::sync_response::Message::Start(_))));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_late_joiner_gets_everything() {
     let dir = tempdir().unwrap();
