@@ -31,6 +31,8 @@ COMPATIBILITY = [
           [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate shared-restrictions new-conditions"
            " implicit-old-receiver implicit-old-continue old-receiver-trailers"],
           NAMESPACES),
+    Suite("churn-0.3.0", "Peers beside 0.3.0 under churn, with relays, failovers, an upgrade and a rollback", 2,
+          [CHAOS + " --old-bin {0.3.0}/meshgate mixed-versions"], NAMESPACES),
     Suite("streams-0.3.0", "Pods' open connections through an upgrade from 0.3.0, and back", 5,
           [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate helpers-first peers-first"], NAMESPACES),
     Suite("mixed-0.2.0", "Peers beside 0.2.0, which must close routes whose restrictions it lacks", 5,
@@ -92,7 +94,7 @@ NEIGHBOURS = [
 # stall-runtime and deadly-route need a debug build, with which .ci/run runs them. stock-kernel reports both as skipped.
 FAULTS = [
     Suite("chaos-gateways", "The faults of gateways", 15,
-          [CHAOS + " --all --skip soak --skip stall-runtime --skip deadly-route"], (*NAMESPACES, "openssl")),
+          [CHAOS + " --all --skip soak --skip mixed-versions --skip stall-runtime --skip deadly-route"], (*NAMESPACES, "openssl")),
     Suite("chaos-ambient", "The checks of the ambient mesh", 45,
           [CHAOS_AMBIENT + " --skip soak --skip helpers-first --skip peers-first --skip new-restrictions --skip shared-restrictions --skip new-conditions"],
           (*NAMESPACES, "node")),

@@ -10,13 +10,11 @@ RELAYS = 2
 BOUND_SECONDS = 4
 
 
-class Relay(Fault):
-    """Invariant: the followers of a relay do not depend on it. Bound: an edit reaches them within 4 s."""
+class RelayFault(Fault):
+    """A fault in a mesh with few relays."""
 
     fleet: Any
-    help: Any = "freeze a relay, kill a relay and kill the leader: edits still reach all other peers in 4 s"
-    order = 17
-    peers = 7
+    load: Any
     period = 0.5
     # Peers keep connections to a peer that has restarted, and to their pods.
     bounded = False
@@ -44,6 +42,14 @@ class Relay(Fault):
             return bool(leader and leader.metric("meshgate_config_followers") == self.peers and self.fleet.agreed())
 
         self.eventually("all peers agree, and the leader counts them as followers", is_complete, 20)
+
+
+class Relay(RelayFault):
+    """Invariant: the followers of a relay do not depend on it. Bound: an edit reaches them within 4 s."""
+
+    help: Any = "freeze a relay, kill a relay and kill the leader: edits still reach all other peers in 4 s"
+    order = 17
+    peers = 7
 
     def run(self) -> None:
         self.leader_hears_all()

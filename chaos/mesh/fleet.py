@@ -24,6 +24,7 @@ class Peer:
         self.number = number
         self.node = f"node-{number}"
         self.process = None
+        self.binary = fleet.world.binary
         # Further keys of its configuration, and a command that starts it.
         self.settings, self.wrapper = {}, []
         # Of the process that is there now.
@@ -54,7 +55,7 @@ class Peer:
         wrapper = self.wrapper or cgroup.role_wrapper("gateway", self.node)
         with open(self.log, "ab") as log:
             self.process = subprocess.Popen(
-                [*wrapper, self.fleet.world.binary, "run", "--with-parent", "--config", self.config()],
+                [*wrapper, self.binary, "run", "--with-parent", "--config", self.config()],
                 stdin=subprocess.PIPE, stdout=log, stderr=log, env={**os.environ, "RUST_LOG": "info", **self.fleet.env})
         self.started = time.monotonic()
 

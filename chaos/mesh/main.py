@@ -40,11 +40,12 @@ def arguments():
     parser = argparse.ArgumentParser(prog="chaos/run", description=DESCRIPTION, epilog=EPILOG)
     parser.add_argument("faults", nargs="*", metavar="NAME", help="faults to run")
     parser.add_argument("--list", action="store_true", help="list the faults and end")
-    parser.add_argument("--short", action="store_true", help="run every fault but the soak and those with 10,000 routes")
+    parser.add_argument("--short", action="store_true", help="run every fault but the soak, mixed-versions and those with 10,000 routes")
     parser.add_argument("--all", action="store_true", help="run every fault")
     parser.add_argument("--skip", action="append", default=[], metavar="NAME", help="leave out this fault; may be repeated")
     parser.add_argument("--soak", type=duration, metavar="TIME", help="look for leaks for this long, such as 30m")
     parser.add_argument("--bin", metavar="FILE", help="the meshgate binary [default: the release build, else debug]")
+    parser.add_argument("--old-bin", metavar="FILE", help="the meshgate binary of an earlier release, for mixed-versions")
     parser.add_argument("--slack", type=float, metavar="N",
                         help="multiplies bounds of time [default: 1, for a debug build 3]")
     parser.add_argument("--keep", action="store_true", help="keep logs and state of a fault that fails")

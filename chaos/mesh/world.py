@@ -46,6 +46,8 @@ def enter(options):
         problems.append(f"no program {options.bin}" if options.bin else "no meshgate binary: run `cargo build`, or give --bin")
     elif not os.access(os.path.join(os.path.dirname(program), "meshctl"), os.X_OK):
         problems.append(f"no meshctl beside {program}: run `cargo build -p meshctl`")
+    if options.old_bin and not os.access(options.old_bin, os.X_OK):
+        problems.append(f"no program {options.old_bin}")
     if problems:
         for problem in problems:
             print(f"chaos: {problem}", file=sys.stderr)
@@ -77,6 +79,7 @@ class World:
         self.keep = options.keep
         self.soak = options.soak or 60.0
         self.binary = binary(options)
+        self.old_binary = options.old_bin and os.path.abspath(options.old_bin)
         self.meshctl = os.path.join(os.path.dirname(self.binary), "meshctl")
         self.kind = "debug" if is_debug(self.binary) else "release"
         self.slack = options.slack or (3.0 if self.kind == "debug" else 1.0)
