@@ -20,6 +20,8 @@ PODS_PER_NODE = 30
 PODS_PER_SERVICE = 30
 SERVICES_PER_NAMESPACE = 20
 GATEWAY_ACCOUNT = "meshgate-gateway"
+# The writes that become due meanwhile share a transaction.
+WRITE_PAUSE_SECONDS = 0.01
 # A sequence of writes. It yields the seconds to wait before the next one.
 Change = Iterator[float]
 
@@ -76,7 +78,8 @@ class Cluster:
             is_due = bool(self.schedule) and self.schedule[0][0] <= time.monotonic()
             change = heapq.heappop(self.schedule)[2] if is_due else None
         if change is None:
-            time.sleep(0.002)
+            self.store.flush()
+            time.sleep(WRITE_PAUSE_SECONDS)
         elif (delay := next(change, None)) is not None:
             self.begin(change, delay)
 
@@ -95,6 +98,7 @@ class Cluster:
         def write() -> None:
             while (self.schedule or not ending.is_set()) and not has_failed.is_set():
                 self.write_next()
+            self.store.flush()
 
         self.begin(replace_pods())
         with ThreadPoolExecutor(1) as pool:

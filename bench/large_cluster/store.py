@@ -5,7 +5,6 @@ The API server reads JSON from etcd as well as protobuf, and serves the objects 
 
 import base64
 import http.client
-import itertools
 import json
 from collections.abc import Iterable
 
@@ -32,10 +31,11 @@ def entry(item: Object) -> Object:
 
 
 class Store:
-    """One connection to etcd, for one thread at a time."""
+    """One connection to etcd, for one thread at a time. Writes take effect at the next `flush`."""
 
     def __init__(self) -> None:
         self.connection = http.client.HTTPConnection("127.0.0.1", 2379, timeout=60)
+        self.queued: dict[str, Object] = {}
 
     def call(self, method: str, body: Object) -> None:
         self.connection.request("POST", f"/v3/kv/{method}", json.dumps(body).encode())
@@ -44,13 +44,26 @@ class Store:
         if response.status != 200:
             raise Failure(f"etcd refused a {method} with status {response.status}: {text[:300]!r}")
 
+    def flush(self) -> None:
+        """Sends the queued writes as one transaction, which costs far less than a request for each."""
+        if self.queued:
+            self.call("txn", {"success": [*self.queued.values()]})
+            self.queued.clear()
+
+    def queue(self, item: Object, operation: Object) -> None:
+        # A transaction may change a key only once.
+        name = key(item)["key"]
+        if name in self.queued or len(self.queued) == BATCH:
+            self.flush()
+        self.queued[name] = operation
+
     def put(self, item: Object) -> None:
-        self.call("put", entry(item))
+        self.queue(item, {"requestPut": entry(item)})
 
     def delete(self, item: Object) -> None:
-        self.call("deleterange", key(item))
+        self.queue(item, {"requestDeleteRange": key(item)})
 
     def put_all(self, items: Iterable[Object]) -> None:
-        puts = ({"requestPut": entry(item)} for item in items)
-        while batch := list(itertools.islice(puts, BATCH)):
-            self.call("txn", {"success": batch})
+        for item in items:
+            self.put(item)
+        self.flush()
