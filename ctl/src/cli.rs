@@ -67,7 +67,7 @@ pub enum Verb {
     Verify,
     /// Show the current leader and when it was elected
     Leader,
-    /// Wait until an object, or the whole configuration, is live on every peer
+    /// Wait until an object, or the whole configuration, is live on every reachable peer
     Wait(crate::wait::Args),
     /// List configuration errors and warnings (findings)
     #[command(visible_alias = "check")]

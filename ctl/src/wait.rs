@@ -79,7 +79,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, timeout: Option<Durat
     {
         file_errors::warn(&mesh, object).await;
     }
-    if response.result == "live" {
+    if response.result == "live" && response.reasons.is_empty() {
         warn_of_unreachable_peers(&mesh).await;
     }
     let object = object.map(|it| ObjectRef { kind: it.kind.to_owned(), namespace: it.namespace, name: it.name });
@@ -98,7 +98,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, timeout: Option<Durat
     Ok(outcome)
 }
 
-/// The leader waits only for the peers that it can reach.
+/// The leader waits only for the peers that it can reach. One of 0.3.0 or earlier does not name the others.
 async fn warn_of_unreachable_peers(mesh: &Mesh) {
     let call = mesh.call(SLACK, async |mut peer| peer.list_peers(ListPeersRequest {}).await);
     let Ok(Ok(listed)) = tokio::time::timeout(SLACK, call).await else { return };
@@ -138,6 +138,8 @@ async fn until(mesh: &Mesh, request: WaitRequest, timeout: Duration) -> Result<W
                 return Ok(response);
             }
             Err(failure @ (Failure::Usage(_) | Failure::Local(_))) => return Err(failure),
+            // The peer has responded that the leader is gone.
+            Err(Failure::Unreachable(attempts)) if !over && attempts.iter().any(|it| it.responded) => met = true,
             Err(failure) if over || !met => return Err(failure),
             Ok(_) => met = true,
             Err(_) => {}

@@ -259,7 +259,8 @@ tests:
   - *b
   - *c
   - {series: 'meshgate_config_held_resources{instance="a:15020"}', values: 0x4 1x55}
-  - {series: 'meshgate_config_held_resources{instance="b:15020"}', values: 0x4 1x55}
+  - {series: 'meshgate_config_held_resources{instance="b:15020"}', values: 0x60}
+  - {series: 'meshgate_config_missing_keys{instance="b:15020"}', values: 0x4 1x55}
   - {series: 'meshgate_config_held_resources{instance="c:15020"}', values: 0x60}
   alert_rule_test:
   - {alertname: MeshgateResourcesHeld, eval_time: 14m, exp_alerts: []}

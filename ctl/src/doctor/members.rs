@@ -164,7 +164,8 @@ pub(super) async fn agreement(peer: &Peer) -> Check {
             Status::Failed,
             "peers could not apply some resources, and serve their previous versions",
             held.collect(),
-            "Correct or remove these objects. If the peer is of an older version, upgrade it.",
+            "Correct or remove these objects. If the peer is of an older version, upgrade it. If it lacks a private \
+             key, check that it reaches the reconcilers on TCP port 15444.",
         )
         .problem(
             Status::Failed,

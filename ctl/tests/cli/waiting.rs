@@ -79,6 +79,10 @@ fn a_change_of_leader_is_waited_out() {
     let run = answering(vec![nobody.clone(), nobody.clone(), mesh::live()]).serve().run("wait");
     assert_eq!(run.code, 0, "{}", run.stderr);
 
+    let unavailable = WaitResponse { result: "unavailable".into(), ..WaitResponse::default() };
+    let run = answering(vec![unavailable, mesh::live()]).serve().run("wait");
+    assert_eq!(run.code, 0, "{}", run.stderr);
+
     let run = answering(vec![nobody]).serve().run("wait --timeout 300ms");
     assert_eq!(run.code, 3);
     assert!(run.stderr.starts_with("error: the mesh has no leader"), "{}", run.stderr);

@@ -78,7 +78,7 @@ groups:
       runbook_url: docs/guides/troubleshooting.md#meshgatepropagationslow
 
   - alert: MeshgateResourcesHeld
-    expr: count(max by (instance) (meshgate_config_held_resources) > 0)
+    expr: count(max by (instance) (meshgate_config_held_resources > 0 or meshgate_config_missing_keys > 0))
     for: 10m
     labels: {severity: warning}
     annotations:

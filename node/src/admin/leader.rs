@@ -7,21 +7,20 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use meshgate_control::status_store::{ChangeStamp, key_of};
+use meshgate_control::status_store::key_of;
 use meshgate_control::{LeaderHandle, Reading};
-use meshgate_core::compile::RouteSocket;
 use meshgate_core::intent::Severity;
 use meshgate_core::object::{Finding, ObjectKind, ObjectRef};
-use meshgate_core::snapshot::{Frontend, Key, Kind, SnapshotId};
+use meshgate_core::snapshot::Frontend;
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::Members;
-use meshgate_replica::replicate::{BindError, Follower, Followers, ForwardError, ForwardHandler, ISSUE, RequiredAcks};
+use meshgate_replica::replicate::{BindError, Followers, ForwardError, ForwardHandler, ISSUE, RequiredAcks};
 use prost::Message;
 use tokio::sync::watch;
 
 use super::unserved::{self, UNSERVED};
-use super::{count, head_to_proto};
+use super::wait_target::{MAX_REASONS, WaitTarget};
 
 #[doc(hidden)]
 pub use crate::compat::admin::leader::*;
@@ -30,15 +29,14 @@ pub use crate::compat::admin::leader::*;
 pub const WAIT: &str = "wait";
 /// See [`WAIT`].
 pub const FINDINGS: &str = "findings";
+/// Asks for the resources that the followers hold back, as a `VerifyResponse` that has nothing else.
+pub(super) const HELD: &str = "held";
 
 /// Code of the finding about a node on which capture does not work.
 const UNCAPTURED: &str = "MG0504";
 
 /// The longest wait that a caller may ask for.
 pub const MAX_WAIT: Duration = Duration::from_secs(600);
-
-/// Maximum reasons listed in a response.
-const MAX_REASONS: usize = 10;
 
 /// Poll interval while waiting for a deletion or the first compilation.
 const POLL: Duration = Duration::from_millis(20);
@@ -67,13 +65,14 @@ impl ForwardHandler for LeaderService {
         Box::pin(async move {
             let invalid = |error: prost::DecodeError| ForwardError::Invalid(error.to_string());
             match method.as_str() {
-                WAIT | UNSERVED | FINDINGS if side.leader.term().is_none() => {
+                WAIT | UNSERVED | FINDINGS | HELD if side.leader.term().is_none() => {
                     Err(ForwardError::Unavailable("this peer is not the leader".to_owned()))
                 }
                 WAIT => Ok(side.wait(pb::WaitRequest::decode(body).map_err(invalid)?).await.encode_to_vec().into()),
                 UNSERVED => {
                     Ok(side.compiled().await.map_err(ForwardError::Unavailable)?.unserved().encode_to_vec().into())
                 }
+                HELD => Ok(super::peers::held(&side.followers).encode_to_vec().into()),
                 FINDINGS => {
                     let request = pb::ListFindingsRequest::decode(body).map_err(invalid)?;
                     side.compiled().await.map_err(ForwardError::Unavailable)?;
@@ -91,7 +90,9 @@ pub struct NeverLeads;
 impl ForwardHandler for NeverLeads {
     fn forward(&self, _: &NodeName, method: &str, _: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
         Box::pin(std::future::ready(Err(match method {
-            WAIT | UNSERVED | FINDINGS | ISSUE => ForwardError::Unavailable("this peer is not a reconciler".to_owned()),
+            WAIT | UNSERVED | FINDINGS | HELD | ISSUE => {
+                ForwardError::Unavailable("this peer is not a reconciler".to_owned())
+            }
             _ => ForwardError::UnknownMethod(method.to_owned()),
         })))
     }
@@ -169,11 +170,29 @@ impl LeaderService {
         let expected = self.expected(asked);
         let mut response = target.response(&expected, !already);
         response.result = if done { "live" } else { "timeout" }.to_owned();
+        if done {
+            response.reasons.extend(self.uncounted(&target));
+        }
         if let Some(reasons) = target.not_bound(&expected) {
             response.result = "rejected".to_owned();
             response.reasons = reasons;
         }
         response
+    }
+
+    /// Names the gateways that a wait has left out because gossip considers them dead. They may still be serving.
+    fn uncounted(&self, target: &WaitTarget) -> Option<String> {
+        let (nodes, members) = (self.leader.nodes().borrow().clone(), self.members.borrow().clone());
+        let dead =
+            members.nodes().filter(|member| !member.alive && member.facts.roles.gateway && !member.facts.draining);
+        let may_lack = |node: &&NodeName| {
+            nodes.as_ref().is_none_or(|nodes| nodes.contains(&*node.0))
+                && !self.followers.read(|all| all.get(*node).is_some_and(|follower| target.live_on(follower)))
+        };
+        let mut names = Vec::from_iter(dead.map(|member| &member.facts.node).filter(may_lack).map(ToString::to_string));
+        let more = names.drain(names.len().min(MAX_REASONS)..).count();
+        names.extend((more > 0).then(|| format!("and {more} more")));
+        (!names.is_empty()).then(|| format!("unreachable peers are not counted: {}", names.join(", ")))
     }
 
     /// Waits until the target is live on every expected peer. Returns `false` on timeout.
@@ -241,7 +260,7 @@ impl LeaderService {
                 return Err(Box::new(rejected(reasons)));
             }
             let changed = book.changed_last().ok_or_else(|| Box::new(result("not_found")))?;
-            return Ok(WaitTarget { changed, key: None, sockets: Vec::new() });
+            return Ok(WaitTarget { changed, key: None, is_everything: true, sockets: Vec::new() });
         };
         if deleted {
             while book.has_object(object) && Instant::now() < give_up {
@@ -269,94 +288,8 @@ impl LeaderService {
         // An object without a resource of its own (a ReferenceGrant, a Namespace, a class) affects other resources.
         let changed = if key.is_some() { book.last_change_of(object) } else { book.changed_last() };
         let sockets = if deleted { Vec::new() } else { reading.sockets };
-        Ok(WaitTarget { changed: changed.ok_or_else(|| Box::new(result("not_found")))?, key, sockets })
-    }
-}
-
-/// The change that must become live.
-struct WaitTarget {
-    changed: ChangeStamp,
-    key: Option<Key>,
-    /// The sockets that serve the target, if it is a route or a ListenerSet.
-    sockets: Vec<RouteSocket>,
-}
-
-impl WaitTarget {
-    fn live_on(&self, follower: &Follower) -> bool {
-        follower.ack.live >= self.changed.head && !self.key.as_ref().is_some_and(|key| follower.ack.holds(key))
-    }
-
-    /// Whether the change is live on every peer that is still waited for.
-    fn done(&self, expected: &RequiredAcks) -> bool {
-        let live = |follower: &Option<Follower>| match follower {
-            Some(follower) => self.live_on(follower),
-            None => expected.settled,
-        };
-        !expected.peers.is_empty() && expected.peers.values().all(live)
-    }
-
-    fn response(&self, expected: &RequiredAcks, waited: bool) -> pb::WaitResponse {
-        let is_live = |follower: &Option<Follower>| follower.as_ref().is_some_and(|follower| self.live_on(follower));
-        let (live, missing): (Vec<_>, Vec<_>) = expected.peers.iter().partition(|(_, follower)| is_live(follower));
-        let since_read = |at: Instant| at.saturating_duration_since(self.changed.read_at).as_secs_f64() * 1e3;
-        // An acknowledgement of a later head says nothing about when this one became live, unless
-        // this call saw it happen.
-        let exact = |head: SnapshotId| waited || head == self.changed.head;
-        let slowest = live
-            .iter()
-            .filter_map(|(node, follower)| follower.as_ref().map(|follower| (*node, follower)))
-            .filter(|(_, follower)| exact(follower.ack.live))
-            .filter_map(|(node, follower)| follower.acked_at.map(|at| (node, since_read(at))))
-            .max_by(|a, b| a.1.total_cmp(&b.1));
-        pb::WaitResponse {
-            head: Some(head_to_proto(self.changed.head)),
-            live: count(live.len()),
-            expected: count(expected.peers.len()),
-            took_ms: slowest.map_or(0.0, |(_, ms)| ms),
-            slowest_node: slowest.map(|(node, _)| node.to_string()).unwrap_or_default(),
-            slowest_ms: slowest.map_or(0.0, |(_, ms)| ms),
-            missing: missing.iter().map(|(node, _)| node.to_string()).collect(),
-            reasons: self.held_back(&missing),
-            ..pb::WaitResponse::default()
-        }
-    }
-
-    fn held_back(&self, missing: &[(&NodeName, &Option<Follower>)]) -> Vec<String> {
-        let silent = missing.iter().filter(|(_, follower)| follower.is_none());
-        let silent = silent.map(|(node, _)| format!("{node} is alive but does not replicate from the leader"));
-        let Some(key) = &self.key else { return silent.collect() };
-        let held = missing.iter().filter_map(|(node, follower)| Some((node, follower.as_ref()?)));
-        let held = held.flat_map(|(node, follower)| {
-            let of_key = follower.ack.held.iter().filter(|held| held.key == *key);
-            of_key.map(move |held| format!("{node} holds {key} back: {}", held.reason))
-        });
-        silent.chain(held).collect()
-    }
-
-    /// The peers' bind errors that concern the target.
-    fn not_bound(&self, expected: &RequiredAcks) -> Option<Vec<String>> {
-        let followers = expected.peers.iter().filter_map(|(node, follower)| Some((node, follower.as_ref()?)));
-        let errors = followers.flat_map(|(node, follower)| {
-            self.bind_errors(&follower.ack.bind_errors).into_iter().map(move |error| match error.gateway.kind {
-                Kind::Frontend => format!("{node} does not capture connections to Services: {}", error.message),
-                _ => format!("{node} can't listen on {}: {}", error.address, error.message),
-            })
-        });
-        Some(errors.collect::<Vec<_>>()).filter(|errors| !errors.is_empty())
-    }
-
-    /// Of one peer's errors: all of a Gateway's, or those of a route's sockets if none of them is left.
-    fn bind_errors<'e>(&self, errors: &'e [BindError]) -> Vec<&'e BindError> {
-        let breaks = |error: &BindError, socket: &RouteSocket| match socket.gateway.kind {
-            Kind::Frontend => error.gateway == Frontend::all(),
-            // An older peer does not say which port failed, so it may be any.
-            _ => error.gateway == socket.gateway && socket.port.zip(error.port).is_none_or(|(ours, its)| ours == its),
-        };
-        let all_broken = self.sockets.iter().all(|socket| errors.iter().any(|error| breaks(error, socket)));
-        let of_route = |error: &BindError| all_broken && self.sockets.iter().any(|socket| breaks(error, socket));
-        // A failure to capture a pod is a warning, and does not reject a change.
-        let errors = errors.iter().filter(|error| error.gateway.kind != Kind::Workload);
-        errors.filter(|error| self.key.as_ref() == Some(&error.gateway) || of_route(error)).collect()
+        let changed = changed.ok_or_else(|| Box::new(result("not_found")))?;
+        Ok(WaitTarget { changed, key, is_everything: false, sockets })
     }
 }
 
@@ -429,69 +362,5 @@ fn finding_to_proto(finding: &Finding) -> pb::Finding {
         field: finding.field.clone(),
         message: finding.message.clone(),
         origin: finding.origin.clone(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-    use crate::admin::testing::{HEAD, member};
-    use meshgate_identity::InstanceId;
-    use meshgate_replica::gossip::Member;
-    use meshgate_replica::replicate::Ack;
-
-    fn follower(node: &str, instance: u64, connected: bool, live: SnapshotId) -> (NodeName, Follower) {
-        let ack = Ack { applied: live, live, ..Ack::default() };
-        (node.into(), Follower::of(InstanceId(instance), connected, ack))
-    }
-
-    fn done(followers: &[(NodeName, Follower)], members: &[Member], settled: bool) -> bool {
-        let changed = ChangeStamp { head: HEAD, read_at: Instant::now() };
-        let target = WaitTarget { changed, key: None, sockets: Vec::new() };
-        target.done(&expected(followers, members, None, settled))
-    }
-
-    fn expected(
-        followers: &[(NodeName, Follower)],
-        members: &[Member],
-        nodes: Option<&BTreeSet<String>>,
-        settled: bool,
-    ) -> RequiredAcks {
-        RequiredAcks::new(&followers.iter().cloned().collect(), &Members::of(members.to_vec()), nodes, settled)
-    }
-
-    #[test]
-    fn a_peer_whose_node_was_removed_is_not_waited_for() {
-        let followers = [follower("a", 1, true, HEAD), follower("b", 1, true, SnapshotId::default())];
-        let members = [member("a", true), member("b", true), member("c", true)];
-        let peers = |nodes: Option<&[&str]>| {
-            let nodes = nodes.map(|nodes| nodes.iter().map(|&node| node.to_owned()).collect());
-            let expected = expected(&followers, &members, nodes.as_ref(), false);
-            expected.peers.keys().map(ToString::to_string).collect::<Vec<_>>().join(" ")
-        };
-        assert_eq!(peers(None), "a b c", "not known, or none");
-        assert_eq!(peers(Some(&["a", "c"])), "a c");
-    }
-
-    #[test]
-    fn live_is_live_on_everybody_that_gossip_hears() {
-        let own = follower("a", 1, true, HEAD);
-        let both = [member("a", true), member("b", true)];
-        assert!(!done(&[], &[], true), "nobody serves");
-        assert!(done(std::slice::from_ref(&own), &both[..1], false));
-        // Right after a takeover there are no followers yet, so the call waits for the peers that gossip considers
-        // alive.
-        assert!(!done(std::slice::from_ref(&own), &both, false));
-        assert!(done(std::slice::from_ref(&own), &both, true), "not for ever");
-        assert!(done(&[own.clone(), follower("b", 1, true, HEAD)], &both, false));
-        let behind = SnapshotId { rev: 6, ..HEAD };
-        assert!(!done(&[own.clone(), follower("b", 1, true, behind)], &both, true));
-        assert!(!done(&[own.clone(), follower("b", 1, false, behind)], &both, true), "alive, its stream is broken");
-        assert!(!done(&[own.clone(), follower("b", 9, false, HEAD)], &both, false), "of the process before");
-        assert!(!done(&[own.clone(), follower("c", 1, true, behind)], &both[..1], true), "not heard yet");
-        let dead = [member("a", true), member("b", false)];
-        assert!(done(&[own, follower("b", 1, true, behind)], &dead, false), "gossip has lost it");
     }
 }

@@ -27,6 +27,7 @@ mod table_findings;
 mod testing;
 pub(crate) mod traffic;
 mod unserved;
+mod wait_target;
 
 #[doc(hidden)]
 pub use crate::compat::admin::*;

@@ -222,6 +222,10 @@ impl Admin for Fake {
             let mut waits = self.waits.lock().unwrap();
             if waits.len() > 1 { waits.remove(0) } else { waits[0].clone() }
         };
+        // A gateway that cannot reach its leader responds with an error.
+        if answer.result == "unavailable" {
+            return Err(Status::unavailable("the leader node-a is unavailable"));
+        }
         if answer.result == "timeout" {
             tokio::time::sleep(Duration::from_millis(q.get_ref().timeout_ms)).await;
         }

@@ -322,6 +322,12 @@ impl Replica {
     /// Records the result of a key check.
     pub(super) fn record_key_check(&mut self, look: KeyCheck) {
         let KeyCheck { asked, missing } = look;
+        if !missing.is_empty() {
+            meshgate_runtime::warn_throttled!(
+                keys = missing.len(),
+                "private keys are still missing; check that this peer reaches the reconcilers' replication port"
+            );
+        }
         // Keep the keys that went missing while the check ran.
         self.missing_keys.retain(|hash| !asked.contains(hash));
         self.missing_keys.extend(missing);
