@@ -1,6 +1,5 @@
 //! `ListPeers` and `Verify`: the members of the mesh, and whether they all serve the same configuration.
 
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,16 +7,11 @@ use meshgate_core::snapshot::{Digest, SnapshotId};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::{Member, Members};
-use meshgate_replica::replicate::{Follower, Followers};
+use meshgate_replica::replicate::FollowerMap;
 use meshgate_wire::{LeafChange, Snapshot};
 
-use super::fan_out::ask_leader;
 use super::heads::{Ask, current_members};
-use super::leader::HELD;
 use super::{AdminContext, head_to_proto};
-
-/// How long `Verify` waits for the leader. It must also work while the leader is stalled.
-const HELD_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Both root digests as one short string, which `meshctl peers` shows under ROOT. Nodes gossip and compare it, so the
 /// format must be the same everywhere.
@@ -99,11 +93,12 @@ pub(super) async fn verify(context: &Arc<AdminContext>, extra_time: Duration) ->
         problems.push(error.to_string());
     }
     let own_root = short_root(applied.head.roots());
-    let (members, held) = tokio::join!(current_members(context, Ask::All { extra_time }), held_in_mesh(context));
+    let members = current_members(context, Ask::All { extra_time }).await;
+    let followers = context.followers.snapshot();
     let mut peers: Vec<pb::PeerDigest> = members
         .nodes()
         .filter(|member| is_shown(member))
-        .map(|member| digest(member, applied.id(), &own_root, &held, &context.node))
+        .map(|member| digest(member, applied.id(), &own_root, &followers, &context.node))
         .collect();
     peers.sort_by(|a, b| a.node.cmp(&b.node));
     pb::VerifyResponse {
@@ -117,38 +112,13 @@ pub(super) async fn verify(context: &Arc<AdminContext>, extra_time: Duration) ->
     }
 }
 
-/// The resources that this peer and its followers hold back.
-pub(super) fn held(followers: &Followers) -> pb::VerifyResponse {
-    let digest = |(node, follower): (&NodeName, &Follower)| pb::PeerDigest {
-        node: node.to_string(),
-        held: follower.ack.held.iter().map(|held| format!("{}: {}", held.key, held.reason)).collect(),
-        ..pb::PeerDigest::default()
-    };
-    let holds_any = |(_, follower): &(&NodeName, &Follower)| follower.connected && !follower.ack.held.is_empty();
-    let peers = followers.read(|all| all.iter().filter(holds_any).map(digest).collect());
-    pb::VerifyResponse { peers, ..pb::VerifyResponse::default() }
-}
-
-/// The descriptions of the resources that each node holds back.
-type HeldByNode = HashMap<String, Vec<String>>;
-
-/// Only the leader hears from all peers. One of 0.3.0 or earlier does not tell.
-async fn held_in_mesh(context: &AdminContext) -> HeldByNode {
-    let of_leader: Option<pb::VerifyResponse> = match context.leader_service() {
-        Some(_) => None,
-        None => ask_leader(context, HELD, Vec::new(), HELD_TIMEOUT).await.ok(),
-    };
-    let all = of_leader.into_iter().chain([held(&context.followers)]).flat_map(|response| response.peers);
-    all.map(|peer| (peer.node, peer.held)).collect()
-}
-
 /// Computes the root digests from the stored bytes, without trusting any cached digest.
 fn recompute(snapshot: &Snapshot) -> (Digest, Digest) {
     let leaves = snapshot.iter().map(|(key, leaf)| LeafChange { key: key.clone(), value: Some(leaf.value.clone()) });
     Snapshot::from_changes(&leaves.collect::<Vec<_>>()).roots()
 }
 
-fn digest(member: &Member, head: SnapshotId, root: &str, held: &HeldByNode, own: &NodeName) -> pb::PeerDigest {
+fn digest(member: &Member, head: SnapshotId, root: &str, followers: &FollowerMap, own: &NodeName) -> pb::PeerDigest {
     let facts = &member.facts;
     // Gossip lags by its interval, so use the local state for this peer.
     let (theirs, their_root) = if facts.node == *own { (head, root) } else { (facts.head, facts.roots.as_str()) };
@@ -165,11 +135,14 @@ fn digest(member: &Member, head: SnapshotId, root: &str, held: &HeldByNode, own:
     } else {
         "divergent"
     };
+    let held = followers
+        .get(&facts.node)
+        .map(|follower| follower.ack.held.iter().map(|held| format!("{}: {}", held.key, held.reason)).collect());
     pb::PeerDigest {
         node: facts.node.to_string(),
         head: Some(head_to_proto(theirs)),
         root: their_root.to_owned(),
         verdict: verdict.to_owned(),
-        held: held.get(&*facts.node.0).cloned().unwrap_or_default(),
+        held: held.unwrap_or_default(),
     }
 }

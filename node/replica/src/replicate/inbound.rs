@@ -42,7 +42,6 @@ pub(super) struct SyncReader<'a> {
 impl SyncReader<'_> {
     /// Reads until the stream ends or the source sends invalid data.
     pub(super) async fn read(&mut self, mut frames: Responses) -> SyncEnd {
-        let mut values = Vec::new();
         loop {
             let Ok(Some(Ok(frame))) = timeout(SILENCE_TIMEOUT, frames.next()).await else {
                 return SyncEnd::Broken;
@@ -50,11 +49,7 @@ impl SyncReader<'_> {
             if let Some(redirect) = frame.redirect {
                 return self.redirect(redirect);
             }
-            if values.len() + frame.values_part.len() > packing::MAX_UNPACKED_BYTES {
-                return self.reject(Reason::Limit, &"the delta exceeds the size limit");
-            }
-            values.extend_from_slice(&frame.values_part);
-            let message = match frame.packed.map(|packed| self.unpack(packed, std::mem::take(&mut values))) {
+            let message = match frame.packed.map(|packed| self.unpack(packed)) {
                 Some(Ok(delta)) => Some(Message::Delta(delta)),
                 Some(Err(end)) => return end,
                 None => frame.base.and_then(|base| base.message),
@@ -80,10 +75,10 @@ impl SyncReader<'_> {
         SyncEnd::Switched
     }
 
-    /// `values` has the parts that came before the delta.
-    fn unpack(&self, mut packed: pb::PackedDelta, mut values: Vec<u8>) -> Result<pb::Delta, SyncEnd> {
-        values.extend_from_slice(&packed.values);
-        packed.values = values.into();
+    fn unpack(&mut self, mut packed: pb::PackedDelta) -> Result<pb::Delta, SyncEnd> {
+        if let Some(assembly) = self.assembly.take() {
+            packed.values = assembly.followed_by(&packed.values);
+        }
         let applied = self.applied.borrow().clone();
         let base = applied.as_ref().filter(|applied| applied.id() == head_id_from_proto(packed.base));
         if packed.has_prefix && base.is_none() {

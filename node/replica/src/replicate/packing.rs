@@ -16,7 +16,7 @@ use super::delta_log::MAX_DELTA_BYTES;
 const MAX_PREFIX_BYTES: usize = 4 * 1024 * 1024;
 
 /// The most bytes of keys, and of values, once they are decompressed. It leaves room for their framing.
-pub(super) const MAX_UNPACKED_BYTES: usize = MAX_DELTA_BYTES / 4 * 5;
+const MAX_UNPACKED_BYTES: usize = MAX_DELTA_BYTES / 4 * 5;
 /// The first byte of each leaf in an encoded [`pb::Delta`]: field 3, with a length.
 const LEAF_TAG: u8 = 3 << 3 | 2;
 

@@ -40,7 +40,7 @@ use super::uplink::Uplink;
 const MAX_SESSIONS: usize = 8192;
 /// Maximum concurrent forwarded calls. In a large mesh, each report of a new pod takes up to a second.
 const MAX_FORWARDS: usize = 256;
-/// Maximum large deltas in flight. Each follower's copy stays in memory until the follower has read it.
+/// Maximum large deltas in flight, of which one counts once for each 4 MiB. Each follower's copy stays in memory until the follower has read it.
 const LARGE_DELTAS: usize = 16;
 /// Capacity of a follower's frame queue. Changes that happen while it is full are merged into one delta.
 const FRAMES: usize = 1;

@@ -35,7 +35,7 @@ const STALL: Duration = Duration::from_secs(15);
 
 /// Deltas of at least this size are sent to a limited number of followers at a time.
 pub(super) const LARGE_DELTA: usize = 256 * 1024;
-/// The values of a packed delta are sent in parts of this size, because a stream keeps the buffer of its largest message.
+/// The values of a packed delta are sent in chunks of this size, because a stream keeps the buffer of its largest message.
 const PART_BYTES: usize = 16 * 1024;
 
 /// The requests of a stream.
@@ -149,25 +149,30 @@ impl SyncSession {
 
     /// Returns the version that was sent, or `None` if the delta is too large for the follower.
     async fn send_delta(&self, delta: Arc<Delta>, tick: &mut Interval) -> Result<Option<SnapshotId>, FollowerGone> {
-        let (head, can_unpack) = (delta.commit.head.id(), self.can_unpack);
-        let (frames, turn) = if delta.bytes < LARGE_DELTA {
+        let (head, bytes, can_unpack) = (delta.commit.head.id(), delta.bytes, self.can_unpack);
+        if !can_unpack && bytes > MAX_PLAIN_BYTES {
+            return Ok(None);
+        }
+        let (mut frames, turn) = if bytes < LARGE_DELTA {
             (delta_frames(&delta, can_unpack), None)
         } else {
-            let turn = self.with_keep_alive(tick, self.shared.large_deltas.acquire()).await?;
+            let permits = u32::try_from(bytes.div_ceil(MAX_PLAIN_BYTES)).unwrap_or(u32::MAX);
+            let turn = self.with_keep_alive(tick, self.shared.large_deltas.acquire_many(permits)).await?;
             let encoding = tokio::task::spawn_blocking(move || delta_frames(&delta, can_unpack));
             (self.with_keep_alive(tick, encoding).await?.map_err(|_| FollowerGone)?, Some(turn))
         };
         if frames.is_empty() {
             return Ok(None);
         }
-        for frame in frames {
-            self.send(frame).await?;
-        }
         if turn.is_some() {
-            // Hold the permit until the delta has left. The queue holds one frame, so the second keep-alive is accepted
+            // Hold the permits until the delta has left. The queue holds one frame, so the second keep-alive is accepted
             // only when the connection has capacity again.
-            self.announce().await?;
-            self.announce().await?;
+            frames.extend([(); 2].map(|()| frames::announce(head).into()));
+        }
+        // One deadline for all frames, so that a slow follower cannot hold the permits.
+        let deadline = Instant::now() + STALL.max(transfer::time_limit(bytes as u64));
+        for frame in frames {
+            timeout_at(deadline, self.send(frame)).await.map_err(|_| FollowerGone)??;
         }
         self.shared.metrics.sent("delta");
         Ok(Some(head))
@@ -253,10 +258,12 @@ fn delta_frames(delta: &Delta, can_unpack: bool) -> Vec<pb::FollowResponse> {
         return Vec::from_iter((delta.bytes <= MAX_PLAIN_BYTES).then(|| frames::delta(&delta.commit).into()));
     };
     let mut frames = Vec::new();
+    if packed.values.len() > PART_BYTES {
+        // The follower knows from the signed head that the chunks are progress.
+        frames.push(frames::start(&delta.commit.head, delta.commit.changes.len(), packed.values.len()).into());
+    }
     while packed.values.len() > PART_BYTES {
-        let mut part = pb::FollowResponse::default();
-        part.values_part = packed.values.split_to(PART_BYTES);
-        frames.push(part);
+        frames.push(frames::chunk(packed.values.split_to(PART_BYTES)).into());
     }
     let mut last = pb::FollowResponse::default();
     last.packed = Some(packed);

@@ -86,7 +86,7 @@ fn compress(snapshot: &Snapshot) -> io::Result<Vec<Bytes>> {
     Ok(chunks)
 }
 
-/// A full snapshot that is being received.
+/// A full snapshot, or the values of a large delta, while they are being received.
 #[derive(Debug)]
 pub(super) struct Assembly {
     head: SignedHeader,
@@ -109,6 +109,12 @@ impl Assembly {
         }
         self.body.extend_from_slice(data);
         true
+    }
+
+    /// The values of a delta, given their end.
+    pub(super) fn followed_by(mut self, end: &[u8]) -> Bytes {
+        self.body.extend_from_slice(end);
+        self.body.freeze()
     }
 
     /// Decompresses the snapshot and computes its digests. This is slow, so call it on a blocking thread.
