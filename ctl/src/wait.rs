@@ -23,6 +23,9 @@ const SLACK: Duration = Duration::from_secs(2);
 /// Delay between requests while there is no leader or no reachable peer.
 const PAUSE: Duration = Duration::from_millis(200);
 
+/// The start of the reason in which the leader names the peers that it has left out.
+const UNCOUNTED: &str = "unreachable peers are not counted";
+
 /// Flags of `meshctl wait`.
 #[derive(clap::Args)]
 pub struct Args {
@@ -79,7 +82,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args, timeout: Option<Durat
     {
         file_errors::warn(&mesh, object).await;
     }
-    if response.result == "live" && response.reasons.is_empty() {
+    if response.result == "live" && !response.reasons.iter().any(|reason| reason.starts_with(UNCOUNTED)) {
         warn_of_unreachable_peers(&mesh).await;
     }
     let object = object.map(|it| ObjectRef { kind: it.kind.to_owned(), namespace: it.namespace, name: it.name });
@@ -104,7 +107,7 @@ async fn warn_of_unreachable_peers(mesh: &Mesh) {
     let Ok(Ok(listed)) = tokio::time::timeout(SLACK, call).await else { return };
     let nodes = Vec::from_iter(listed.peers.iter().filter(|it| it.state == "unreachable").map(|it| it.node.as_str()));
     if !nodes.is_empty() {
-        note(&format!("warning: unreachable peers are not counted: {}", clean(&human::some_of(&nodes))));
+        note(&format!("warning: {UNCOUNTED}: {}", clean(&human::some_of(&nodes))));
     }
 }
 
@@ -138,7 +141,7 @@ async fn until(mesh: &Mesh, request: WaitRequest, timeout: Duration) -> Result<W
                 return Ok(response);
             }
             Err(failure @ (Failure::Usage(_) | Failure::Local(_))) => return Err(failure),
-            // The peer has responded that the leader is gone.
+            // The peer is there, but is not ready or cannot reach the leader.
             Err(Failure::Unreachable(attempts)) if !over && attempts.iter().any(|it| it.responded) => met = true,
             Err(failure) if over || !met => return Err(failure),
             Ok(_) => met = true,

@@ -270,7 +270,7 @@ tests:
     - exp_labels: {severity: warning}
       exp_annotations:
         summary: meshgate peers are holding back resources
-        description: 2 peer(s) cannot apply a resource, and serve its previous version if there is one. Run `meshctl verify`.
+        description: 2 peer(s) cannot apply a resource or lack a private key, and serve the previous version if there is one. Run `meshctl verify`.
         runbook_url: docs/guides/troubleshooting.md#meshgateresourcesheld
   promql_expr_test:
   - expr: *fired

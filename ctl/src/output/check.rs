@@ -130,7 +130,7 @@ pub struct WaitReport {
     pub slowest: Option<Slowest>,
     /// Peers that do not meet the condition yet.
     pub missing: Vec<String>,
-    /// The reasons for a rejection or delay.
+    /// The reasons for a rejection or delay, or with `live` the peers that were not counted.
     pub reasons: Vec<String>,
 }
 

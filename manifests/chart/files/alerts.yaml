@@ -83,7 +83,7 @@ groups:
     labels: {severity: warning}
     annotations:
       summary: meshgate peers are holding back resources
-      description: '{{ $value }} peer(s) cannot apply a resource, and serve its previous version if there is one. Run `meshctl verify`.'
+      description: '{{ $value }} peer(s) cannot apply a resource or lack a private key, and serve the previous version if there is one. Run `meshctl verify`.'
       runbook_url: docs/guides/troubleshooting.md#meshgateresourcesheld
 
   - alert: MeshgatePersistFailing

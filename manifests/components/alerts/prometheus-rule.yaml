@@ -87,12 +87,12 @@ spec:
         runbook_url: docs/guides/troubleshooting.md#meshgatepropagationslow
 
     - alert: MeshgateResourcesHeld
-      expr: count(max by (instance) (meshgate_config_held_resources) > 0)
+      expr: count(max by (instance) (meshgate_config_held_resources > 0 or meshgate_config_missing_keys > 0))
       for: 10m
       labels: {severity: warning}
       annotations:
         summary: meshgate peers are holding back resources
-        description: '{{ $value }} peer(s) cannot apply a resource, and serve its previous version if there is one. Run `meshctl verify`.'
+        description: '{{ $value }} peer(s) cannot apply a resource or lack a private key, and serve the previous version if there is one. Run `meshctl verify`.'
         runbook_url: docs/guides/troubleshooting.md#meshgateresourcesheld
 
     - alert: MeshgatePersistFailing

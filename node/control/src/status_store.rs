@@ -220,7 +220,15 @@ impl StatusStore {
             let ingresses = entry.appeared.iter().filter(|object| object.kind == ObjectKind::Ingress);
             pages.changed.extend(ingresses.filter_map(key_of).map(|key| (key, changed)));
         }
-        pages.objects.extend(entry.appeared);
+        for object in entry.appeared {
+            // A pod that returns under its name has no resource until it runs, so the deletion is its last change.
+            let key = key_of(&object).filter(|key| key.kind.root() == Root::Endpoints);
+            if pages.objects.insert(object)
+                && let Some((key, deleted)) = key.zip(pages.deleted_endpoints)
+            {
+                pages.changed.insert(key, deleted);
+            }
+        }
         pages.unpublished = entry.unpublished.is_some();
         if let Some(news) = &mut pages.changed_statuses {
             news.extend(entry.statuses.iter().map(|(object, _)| object.clone()));

@@ -17,7 +17,7 @@ use tokio::time::{Interval, MissedTickBehavior, interval_at, timeout};
 /// The timer's resolution: a deadline fires up to about this much late.
 pub const TICK: Duration = Duration::from_millis(50);
 
-/// The ticks that follow a pause before the next can begin. A busy thread thus ends only one pause a second.
+/// The ticks that follow a pause before the next can begin, so that a busy connection ends only one a second.
 const TICKS_AFTER_PAUSE: u32 = 20;
 
 /// The value of [`Wheel::now`] during a pause.
@@ -157,8 +157,10 @@ impl Wheel {
 
     #[cold]
     fn resume(&self) -> u64 {
-        self.lock().ticks_left = TICKS_AFTER_PAUSE;
+        let mut slots = self.lock();
+        slots.ticks_left = TICKS_AFTER_PAUSE;
         let now = self.read_clock();
+        drop(slots);
         self.begun.notify_one();
         now
     }

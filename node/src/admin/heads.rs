@@ -10,7 +10,7 @@ use futures_util::future::BoxFuture;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{InstanceId, NodeName};
 use meshgate_replica::gossip::{Members, NodeMetadata};
-use meshgate_replica::replicate::{ForwardError, ForwardHandler};
+use meshgate_replica::replicate::{Follower, ForwardError, ForwardHandler};
 use prost::Message;
 
 use super::fan_out::{FanOut, NodeError};
@@ -56,14 +56,34 @@ struct Head {
     /// Empty for a follower whose head is not the responder's.
     #[prost(string, tag = "5")]
     root: String,
+    /// The resources that the peer holds back. Only a peer's own head has the list, and not that of 0.3.0 or earlier.
+    #[prost(message, optional, tag = "6")]
+    held: Option<Held>,
+}
+
+#[derive(Message)]
+struct Held {
+    #[prost(string, repeated, tag = "1")]
+    descriptions: Vec<String>,
+}
+
+/// The descriptions of the resources that each node holds back.
+pub(super) type HeldByNode = HashMap<NodeName, Vec<String>>;
+
+fn describe_held(follower: &Follower) -> Vec<String> {
+    follower.ack.held.iter().map(|held| format!("{}: {}", held.key, held.reason)).collect()
 }
 
 /// A member that does not respond, and that the leader does not list, keeps the head that it last announced.
 pub(super) async fn current_members(context: &Arc<AdminContext>, ask: Ask) -> Arc<Members> {
     let members = context.members.borrow().clone();
-    if !members.has_old_heads() && ask == Ask::Others {
-        return members;
-    }
+    if !members.has_old_heads() && ask == Ask::Others { members } else { survey(context, ask).await.0 }
+}
+
+/// Returns the [current members](current_members), and what they hold back. For a peer that does not tell, that is known
+/// only if it follows this one.
+pub(super) async fn survey(context: &Arc<AdminContext>, ask: Ask) -> (Arc<Members>, HeldByNode) {
+    let members = context.members.borrow().clone();
     let local = Arc::new(HeadReporter { context: Arc::clone(context), others: Arc::new(NeverLeads) });
     let extra_time = if let Ask::All { extra_time } = ask { extra_time } else { Duration::ZERO };
     let fan_out = FanOut { context: Arc::clone(context), local, peers_up: None, extra_time };
@@ -82,7 +102,11 @@ pub(super) async fn current_members(context: &Arc<AdminContext>, ask: Ask) -> Ar
     let responses: HashMap<_, _> =
         responses.take_until(tokio::time::sleep(MEMBERS_TIMEOUT + extra_time)).collect().await;
     let alive = HashSet::<&NodeName>::from_iter(members.alive().map(|member| &member.facts.node));
-    Arc::new(members.updated(|member| {
+    let mut held: HeldByNode =
+        context.followers.read(|all| all.iter().map(|(node, it)| (node.clone(), describe_held(it))).collect());
+    let told = responses.iter().filter_map(|(node, response)| Some((node, response.as_ref().ok()?.held.as_ref()?)));
+    held.extend(told.map(|(node, told)| (node.clone(), told.descriptions.clone())));
+    let updated = members.updated(|member| {
         let response = responses.get(&member.node);
         if let Some(head) = response.and_then(|it| it.as_ref().ok()).or_else(|| listed_head(member)) {
             member.head = SnapshotId { epoch: head.epoch, rev: head.rev };
@@ -94,12 +118,13 @@ pub(super) async fn current_members(context: &Arc<AdminContext>, ask: Ask) -> Ar
         {
             member.roots.clear();
         }
-    }))
+    });
+    (Arc::new(updated), held)
 }
 
 impl Head {
     fn new(node: &NodeName, instance: InstanceId, SnapshotId { epoch, rev }: SnapshotId, root: &str) -> Head {
-        Head { node: node.to_string(), instance: instance.0, epoch, rev, root: root.to_owned() }
+        Head { node: node.to_string(), instance: instance.0, epoch, rev, root: root.to_owned(), held: None }
     }
 }
 
@@ -126,7 +151,9 @@ impl HeadReporter {
         let AdminContext { node, members, .. } = &*self.context;
         let instance = members.borrow().node(node)?.facts.instance;
         let applied = self.context.current()?;
-        Some(Head::new(node, instance, applied.id(), &short_root(applied.head.roots())))
+        let held =
+            self.context.followers.read(|all| all.get(node).map(|own| Held { descriptions: describe_held(own) }));
+        Some(Head { held, ..Head::new(node, instance, applied.id(), &short_root(applied.head.roots())) })
     }
 
     fn with_followers(&self, own: Head) -> Heads {

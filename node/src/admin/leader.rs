@@ -29,8 +29,6 @@ pub use crate::compat::admin::leader::*;
 pub const WAIT: &str = "wait";
 /// See [`WAIT`].
 pub const FINDINGS: &str = "findings";
-/// Asks for the resources that the followers hold back, as a `VerifyResponse` that has nothing else.
-pub(super) const HELD: &str = "held";
 
 /// Code of the finding about a node on which capture does not work.
 const UNCAPTURED: &str = "MG0504";
@@ -65,14 +63,13 @@ impl ForwardHandler for LeaderService {
         Box::pin(async move {
             let invalid = |error: prost::DecodeError| ForwardError::Invalid(error.to_string());
             match method.as_str() {
-                WAIT | UNSERVED | FINDINGS | HELD if side.leader.term().is_none() => {
+                WAIT | UNSERVED | FINDINGS if side.leader.term().is_none() => {
                     Err(ForwardError::Unavailable("this peer is not the leader".to_owned()))
                 }
                 WAIT => Ok(side.wait(pb::WaitRequest::decode(body).map_err(invalid)?).await.encode_to_vec().into()),
                 UNSERVED => {
                     Ok(side.compiled().await.map_err(ForwardError::Unavailable)?.unserved().encode_to_vec().into())
                 }
-                HELD => Ok(super::peers::held(&side.followers).encode_to_vec().into()),
                 FINDINGS => {
                     let request = pb::ListFindingsRequest::decode(body).map_err(invalid)?;
                     side.compiled().await.map_err(ForwardError::Unavailable)?;
@@ -90,9 +87,7 @@ pub struct NeverLeads;
 impl ForwardHandler for NeverLeads {
     fn forward(&self, _: &NodeName, method: &str, _: Bytes) -> BoxFuture<'static, Result<Bytes, ForwardError>> {
         Box::pin(std::future::ready(Err(match method {
-            WAIT | UNSERVED | FINDINGS | HELD | ISSUE => {
-                ForwardError::Unavailable("this peer is not a reconciler".to_owned())
-            }
+            WAIT | UNSERVED | FINDINGS | ISSUE => ForwardError::Unavailable("this peer is not a reconciler".to_owned()),
             _ => ForwardError::UnknownMethod(method.to_owned()),
         })))
     }

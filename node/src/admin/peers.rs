@@ -7,10 +7,9 @@ use meshgate_core::snapshot::{Digest, SnapshotId};
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::{Member, Members};
-use meshgate_replica::replicate::FollowerMap;
 use meshgate_wire::{LeafChange, Snapshot};
 
-use super::heads::{Ask, current_members};
+use super::heads::{Ask, HeldByNode, survey};
 use super::{AdminContext, head_to_proto};
 
 /// Both root digests as one short string, which `meshctl peers` shows under ROOT. Nodes gossip and compare it, so the
@@ -93,12 +92,11 @@ pub(super) async fn verify(context: &Arc<AdminContext>, extra_time: Duration) ->
         problems.push(error.to_string());
     }
     let own_root = short_root(applied.head.roots());
-    let members = current_members(context, Ask::All { extra_time }).await;
-    let followers = context.followers.snapshot();
+    let (members, held) = survey(context, Ask::All { extra_time }).await;
     let mut peers: Vec<pb::PeerDigest> = members
         .nodes()
         .filter(|member| is_shown(member))
-        .map(|member| digest(member, applied.id(), &own_root, &followers, &context.node))
+        .map(|member| digest(member, applied.id(), &own_root, &held, &context.node))
         .collect();
     peers.sort_by(|a, b| a.node.cmp(&b.node));
     pb::VerifyResponse {
@@ -118,7 +116,7 @@ fn recompute(snapshot: &Snapshot) -> (Digest, Digest) {
     Snapshot::from_changes(&leaves.collect::<Vec<_>>()).roots()
 }
 
-fn digest(member: &Member, head: SnapshotId, root: &str, followers: &FollowerMap, own: &NodeName) -> pb::PeerDigest {
+fn digest(member: &Member, head: SnapshotId, root: &str, held: &HeldByNode, own: &NodeName) -> pb::PeerDigest {
     let facts = &member.facts;
     // Gossip lags by its interval, so use the local state for this peer.
     let (theirs, their_root) = if facts.node == *own { (head, root) } else { (facts.head, facts.roots.as_str()) };
@@ -135,14 +133,11 @@ fn digest(member: &Member, head: SnapshotId, root: &str, followers: &FollowerMap
     } else {
         "divergent"
     };
-    let held = followers
-        .get(&facts.node)
-        .map(|follower| follower.ack.held.iter().map(|held| format!("{}: {}", held.key, held.reason)).collect());
     pb::PeerDigest {
         node: facts.node.to_string(),
         head: Some(head_to_proto(theirs)),
         root: their_root.to_owned(),
         verdict: verdict.to_owned(),
-        held: held.unwrap_or_default(),
+        held: held.get(&facts.node).cloned().unwrap_or_default(),
     }
 }

@@ -12,7 +12,7 @@ use meshgate_replica::replicate::{BindError, Follower, RequiredAcks};
 
 use super::{count, head_to_proto};
 
-/// Maximum reasons listed in a response.
+/// The most errors, held resources or uncounted peers that a response lists.
 pub(super) const MAX_REASONS: usize = 10;
 
 /// The change that must become live.

@@ -206,8 +206,8 @@ impl Ledger {
         (sandbox.mode.is_enrolled() && !is_known).then_some(sandbox)
     }
 
-    /// The addresses of the early sandboxes, each with its node. A node's report is the only time at which its pods wait
-    /// for the other gateways, so those must learn of the addresses then, and not when the source has the pods.
+    /// The addresses of the early sandboxes, each with its node. A pod waits for the other gateways only right after its
+    /// node's report, so the commit for that report must already make them hold back plain text.
     fn early_addresses(&self) -> impl Iterator<Item = (IpAddr, String)> {
         self.early.iter().flat_map(move |early @ (node, pod)| {
             // A sandbox that outlives its pod must not hold up the next pod at its address.

@@ -13,7 +13,10 @@ fn a_deleted_pod_is_forgotten_but_its_deletion_can_be_awaited() {
         store.record_pass(PassResult { keys, appeared, gone, ..pass });
     }
     assert!(store.contents.read().changed.is_empty());
-    assert_eq!([deleted, kept].map(|pod| store.reader().last_change_of(&pod).unwrap().head.rev), [2, 1]);
+    assert_eq!([&deleted, &kept].map(|pod| store.reader().last_change_of(pod).unwrap().head.rev), [2, 1]);
+    let pass = PassResult::new(SnapshotId { epoch: 1, rev: 2 }, Instant::now());
+    store.record_pass(PassResult { appeared: vec![deleted.clone()], ..pass });
+    assert_eq!(store.reader().last_change_of(&deleted).unwrap().head.rev, 2, "a pending pod has the name now");
 }
 
 #[test]
