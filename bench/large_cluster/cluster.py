@@ -20,7 +20,7 @@ PODS_PER_NODE = 30
 PODS_PER_SERVICE = 30
 SERVICES_PER_NAMESPACE = 20
 GATEWAY_ACCOUNT = "meshgate-gateway"
-# The writes that become due meanwhile share a transaction.
+# The writes that become due meanwhile are sent together.
 WRITE_PAUSE_SECONDS = 0.01
 # A sequence of writes. It yields the seconds to wait before the next one.
 Change = Iterator[float]

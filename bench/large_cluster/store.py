@@ -5,6 +5,7 @@ The API server reads JSON from etcd as well as protobuf, and serves the objects 
 
 import base64
 import http.client
+import itertools
 import json
 from collections.abc import Iterable
 
@@ -14,6 +15,8 @@ from testkit.objects import Object
 FOLDERS = {"Pod": "pods", "Node": "minions", "EndpointSlice": "endpointslices"}
 # etcd accepts 128 operations and 1.5 MiB in one request.
 BATCH = 100
+# With one write at a time, a busy machine completes only half of the writes of 5,000 nodes.
+CONNECTIONS = 16
 
 
 def encoded(text: str) -> str:
@@ -31,29 +34,33 @@ def entry(item: Object) -> Object:
 
 
 class Store:
-    """One connection to etcd, for one thread at a time. Writes take effect at the next `flush`."""
+    """Connections to etcd, for one thread at a time. Writes take effect at the next `flush`."""
 
     def __init__(self) -> None:
-        self.connection = http.client.HTTPConnection("127.0.0.1", 2379, timeout=60)
+        self.connections = [http.client.HTTPConnection("127.0.0.1", 2379, timeout=60) for _ in range(CONNECTIONS)]
         self.queued: dict[str, Object] = {}
 
-    def call(self, method: str, body: Object) -> None:
-        self.connection.request("POST", f"/v3/kv/{method}", json.dumps(body).encode())
-        response = self.connection.getresponse()
-        text = response.read()
-        if response.status != 200:
-            raise Failure(f"etcd refused a {method} with status {response.status}: {text[:300]!r}")
+    def transact(self, transactions: list[list[Object]]) -> None:
+        """Runs each list of operations on a connection of its own, all at once."""
+        used = self.connections[:len(transactions)]
+        for connection, operations in zip(used, transactions, strict=True):
+            connection.request("POST", "/v3/kv/txn", json.dumps({"success": operations}).encode())
+        for connection in used:
+            response = connection.getresponse()
+            text = response.read()
+            if response.status != 200:
+                raise Failure(f"etcd refused a write with status {response.status}: {text[:300]!r}")
 
     def flush(self) -> None:
-        """Sends the queued writes as one transaction, which costs far less than a request for each."""
-        if self.queued:
-            self.call("txn", {"success": [*self.queued.values()]})
-            self.queued.clear()
+        """Sends the queued writes. Each gets its own revision, as in Kubernetes: a watch resumes after a revision, and
+        would miss further writes that share it."""
+        self.transact([[operation] for operation in self.queued.values()])
+        self.queued.clear()
 
     def queue(self, item: Object, operation: Object) -> None:
-        # A transaction may change a key only once.
+        # The writes of one key must keep their order.
         name = key(item)["key"]
-        if name in self.queued or len(self.queued) == BATCH:
+        if name in self.queued or len(self.queued) == CONNECTIONS:
             self.flush()
         self.queued[name] = operation
 
@@ -64,6 +71,7 @@ class Store:
         self.queue(item, {"requestDeleteRange": key(item)})
 
     def put_all(self, items: Iterable[Object]) -> None:
-        for item in items:
-            self.put(item)
-        self.flush()
+        """Writes many objects with each revision, so call it only before the reconcilers start."""
+        puts = ({"requestPut": entry(item)} for item in items)
+        while batch := list(itertools.islice(puts, BATCH)):
+            self.transact([batch])
