@@ -120,6 +120,44 @@ def late_source(run: Run) -> None:
     run.becomes("once the leader has the pod", direct(caller, pod), "encrypted")
 
 
+@check(short=False)
+def late_source_failover(run: Run) -> None:
+    """A new leader keeps plain text from a pod that it has not read, although the pod's node does not report."""
+    cluster, caller = run.cluster, run.pods["vault/client"]
+    with machine(run, 247) as host:
+        run.expect("to a machine", direct(caller, host), "plain")
+    pod = cluster.add_pod("vault/unheard", cluster.nodes[1], host.addresses)
+    del cluster.pods["vault/unheard"]
+    start(run, pod)
+    pod.node.helper.kill()
+    cluster.reconciler.kill()
+    cluster.reconciler.start()
+    cluster.apply()
+    run.broke("changed the leader while the pod's helper was down")
+    run.wire.forget()
+    must_wait(run, "to the pod that the new leader lacks", caller, pod)
+    cluster.pods["vault/unheard"] = pod
+    pod.node.helper.start()
+    cluster.apply()
+    run.becomes("once the leader has the pod", direct(caller, pod), "encrypted")
+
+
+@check(short=False)
+def late_deletion(run: Run) -> None:
+    """A strict pod does not start at an address that the leader still has for an unenrolled pod of another node."""
+    cluster, caller = run.cluster, run.pods["vault/client"]
+    with machine(run, 248) as host:
+        addresses = host.addresses
+    old = cluster.add_pod("legacy/departed", cluster.nodes[0], addresses)
+    cluster.apply()
+    cluster.delete_pod(old)
+    pod = cluster.add_pod("vault/heir", cluster.nodes[1], addresses)
+    run.equal("the plugin holds the pod back", "has not reported" in pod.run_plugin(), True)
+    cluster.apply()
+    start(run, pod)
+    run.becomes("once the leader has read the deletion", direct(caller, pod), "encrypted")
+
+
 @check()
 def leaderless_start(run: Run) -> None:
     """Without a leader, a new strict pod reaches what is outside the mesh, and gets no plain text."""

@@ -248,7 +248,9 @@ impl LeaderSession<'_> {
         let Some(waiting) = waiting.filter(|_| self.pending.is_empty()) else { return };
         let enrolled = self.compiler.enrolled_namespaces();
         let starting_on = self.claims.as_ref().map(|claims| claims.starting_on(enrolled, Instant::now()));
-        waiting.send_replace(Some(self.inbox.progress(self.publisher.head(), starting_on.unwrap_or_default())));
+        let refused_on = self.claims.as_ref().map(Ledger::refused_nodes).unwrap_or_default();
+        let progress = self.inbox.progress(self.publisher.head(), starting_on.unwrap_or_default(), refused_on);
+        waiting.send_replace(Some(progress));
     }
 
     /// Takes in the nodes' reports and the cluster's ranges. Returns whether that requires a new pass.

@@ -11,7 +11,7 @@ use tokio::sync::watch;
 use super::published::PublishedAddresses;
 
 /// The claims of a node that has not reported for this long end.
-const REPORT_LIFE: Duration = Duration::from_secs(600);
+pub(super) const REPORT_LIFE: Duration = Duration::from_secs(600);
 /// The least time between two searches for reports that are older than [`REPORT_LIFE`].
 const EXPIRY_INTERVAL: Duration = Duration::from_secs(10);
 /// A report can be overtaken for this long. After that, an earlier time means that the node's clock was set back.
@@ -27,6 +27,8 @@ pub struct Progress {
     pub starting_on: BTreeSet<String>,
     /// Whether each of them reports its sandboxes.
     pub are_reporting: bool,
+    /// The nodes with a strict pod that must not start yet, because the gateways would send plain text to its address.
+    pub refused_on: BTreeSet<String>,
 }
 
 struct Report {
@@ -98,9 +100,14 @@ impl Inbox {
         self.state.lock().waiting.take()
     }
 
-    pub(crate) fn progress(&self, head: SnapshotId, starting_on: BTreeSet<String>) -> Progress {
+    pub(crate) fn progress(
+        &self,
+        head: SnapshotId,
+        starting_on: BTreeSet<String>,
+        refused_on: BTreeSet<String>,
+    ) -> Progress {
         let state = self.state.lock();
         let are_reporting = starting_on.iter().all(|node| state.reports.get(node).is_some_and(|it| it.is_complete));
-        Progress { head, starting_on, are_reporting }
+        Progress { head, starting_on, are_reporting, refused_on }
     }
 }

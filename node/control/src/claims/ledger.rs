@@ -8,10 +8,11 @@ use std::time::{Duration, Instant};
 
 use meshgate_core::object::{Object, ObjectChange, ObjectKind, ObjectRef, Spec};
 use meshgate_core::resource::Resource;
-use meshgate_core::snapshot::{Key, Kind, Sandbox};
+use meshgate_core::snapshot::{Key, Kind, MeshMode, Sandbox};
 use meshgate_runtime::warn_throttled;
 use meshgate_wire::{Snapshot, decode_resource};
 
+use super::inbox::REPORT_LIFE;
 use super::owners::{Availability, Owners};
 use super::plan::{ClusterRanges, Plan};
 use crate::publish::PendingChange;
@@ -38,6 +39,27 @@ struct Decisions {
     accepted: BTreeMap<ObjectRef, Vec<IpAddr>>,
     /// With the node that claims each.
     contested: BTreeMap<IpAddr, String>,
+    /// The nodes with a strict pod whose address can be neither published nor contested.
+    refused_on: BTreeSet<String>,
+}
+
+impl Decisions {
+    fn refuse(&mut self, node: &str, sandbox: &Sandbox) {
+        self.refused_on.extend((sandbox.mode == MeshMode::Strict).then(|| node.to_owned()));
+    }
+}
+
+/// The addresses that the previous leader had contested for nodes that have not reported to this one.
+#[derive(Default)]
+struct Inherited {
+    contested: BTreeMap<IpAddr, String>,
+    expires: Option<Instant>,
+}
+
+impl Inherited {
+    fn has_expired(&self) -> bool {
+        !self.contested.is_empty() && self.expires.is_some_and(|at| at <= Instant::now())
+    }
 }
 
 #[derive(Default)]
@@ -54,6 +76,7 @@ pub(crate) struct Ledger {
     open: BTreeSet<ObjectRef>,
     /// The nodes that have reported an enrolled sandbox before the source had its pod there, each with that pod.
     early: BTreeSet<(String, ObjectRef)>,
+    inherited: Inherited,
     decisions: Decisions,
     plan: Plan,
     /// The ranges in `plan`. `None` if that is outdated.
@@ -63,10 +86,12 @@ pub(crate) struct Ledger {
 
 impl Ledger {
     /// Continues with the claims that the previous leader accepted, until their nodes report. They are the published
-    /// pods that have no address in the source.
+    /// pods that have no address in the source. Contested addresses also stay until then.
     pub(crate) fn resume(first_read: &[ObjectChange], published: &Snapshot) -> Ledger {
         let mut ledger = Ledger { plan: Plan::published(published), ..Ledger::default() };
         ledger.owners.set_ranges(ledger.plan.ranges());
+        ledger.inherited =
+            Inherited { contested: ledger.plan.contested(), expires: Some(Instant::now() + REPORT_LIFE) };
         for object in first_read.iter().filter_map(|(_, object)| object.as_ref()).filter(|it| is_pending(it)) {
             let name = &object.meta.object;
             let key = Key::new(Kind::Workload, &name.namespace, &name.name);
@@ -95,6 +120,7 @@ impl Ledger {
             self.reporters.retain(|other| occupied.contains(other.as_str()));
         }
         self.reporters.insert(node.clone());
+        self.is_outdated |= self.inherited.contested.extract_if(.., |_, other| *other == node).count() > 0;
         if by_pod.is_empty() {
             self.sandboxes.remove(&node);
         } else {
@@ -107,15 +133,23 @@ impl Ledger {
         self.is_outdated |= self.owners.set_ranges(ranges);
     }
 
+    /// See [`Progress::refused_on`](super::Progress::refused_on).
+    pub(crate) fn refused_nodes(&self) -> BTreeSet<String> {
+        self.decisions.refused_on.clone()
+    }
+
     /// Whether [`Ledger::apply`] is due even if no object has changed.
     pub(crate) fn is_outdated(&self) -> bool {
-        self.is_outdated
+        self.is_outdated || self.inherited.has_expired()
     }
 
     /// Follows the source's changes, and appends the pods whose claimed addresses the compiler lacks. Returns the
     /// changes of the address plan.
     pub(crate) fn apply(&mut self, changes: &mut Vec<ObjectChange>) -> Vec<PendingChange> {
         self.is_outdated = false;
+        if self.inherited.has_expired() {
+            self.inherited = Inherited::default();
+        }
         let mut rewritten = BTreeSet::new();
         for (name, object) in changes.iter().filter(|it| matches!(it.0.kind, ObjectKind::Pod | ObjectKind::Service)) {
             self.put(name, object.as_ref());
@@ -202,41 +236,60 @@ impl Ledger {
     /// A node's enrolled sandbox, if the source does not have its pod on that node.
     fn early_sandbox(&self, (node, pod): &(String, ObjectRef)) -> Option<&Sandbox> {
         let sandbox = self.sandboxes.get(node)?.get(pod)?;
-        let is_known = self.owners.node_of(pod) == Some(node) && self.has_uid_of(pod, sandbox);
-        (sandbox.mode.is_enrolled() && !is_known).then_some(sandbox)
+        (sandbox.mode.is_enrolled() && !self.is_known(node, pod, sandbox)).then_some(sandbox)
     }
 
-    /// The addresses of the early sandboxes, each with its node. A pod waits for the other gateways only right after its
-    /// node's report, so the commit for that report must already make them hold back plain text.
-    fn early_addresses(&self) -> impl Iterator<Item = (IpAddr, String)> {
-        self.early.iter().flat_map(move |early @ (node, pod)| {
-            // A sandbox that outlives its pod must not hold up the next pod at its address.
-            let is_shared = move |address: &IpAddr| {
-                let mut all = self.sandboxes.get(node).into_iter().flatten();
-                all.any(|(other, sandbox)| other != pod && sandbox.addresses.contains(address))
+    /// Whether the source has the pod of a node's sandbox on that node.
+    fn is_known(&self, node: &str, pod: &ObjectRef, sandbox: &Sandbox) -> bool {
+        self.owners.node_of(pod) == Some(node) && self.has_uid_of(pod, sandbox)
+    }
+
+    /// Contests the addresses of the early sandboxes. A pod waits for the other gateways only right after its node's
+    /// report, so the commit for that report must already make them hold back plain text.
+    fn decide_early(&self, decisions: &mut Decisions) {
+        for early @ (node, pod) in &self.early {
+            let Some(sandbox) = self.early_sandbox(early) else { continue };
+            // A sandbox that outlives its pod must not hold up the enrolled pod that has its address now.
+            let is_passed_on = |address: &IpAddr| {
+                self.sandboxes.get(node).into_iter().flatten().any(|(other, it)| {
+                    other != pod
+                        && it.addresses.contains(address)
+                        && it.mode.is_enrolled()
+                        && self.is_known(node, other, it)
+                })
             };
-            let addresses = self.early_sandbox(early).into_iter().flat_map(|sandbox| &sandbox.addresses);
-            addresses
-                .filter(move |it| self.owners.availability(node, **it) != Availability::Forbidden && !is_shared(it))
-                .map(|address| (*address, node.clone()))
-        })
+            for address in sandbox.addresses.iter().filter(|address| !is_passed_on(address)) {
+                if self.owners.availability(node, *address) == Availability::Forbidden {
+                    decisions.refuse(node, sandbox);
+                } else {
+                    decisions.contested.insert(*address, node.clone());
+                }
+            }
+        }
     }
 
     fn decide(&self) -> Decisions {
         let mut claims = Vec::from_iter(self.open.iter().filter_map(|pod| Some((pod, self.claim(pod)?))));
         // Of two claims to one address, the accepted one stays.
         claims.sort_by_key(|(pod, sandbox)| self.decisions.accepted.get(*pod) != Some(&sandbox.addresses));
-        let mut decisions = Decisions { contested: self.early_addresses().collect(), ..Decisions::default() };
+        let mut decisions = Decisions::default();
+        decisions.contested.extend(self.inherited.contested.iter().map(|(address, node)| (*address, node.clone())));
+        decisions.contested.retain(|address, node| !self.owners.is_held_against(node, *address));
+        self.decide_early(&mut decisions);
         let mut taken = BTreeSet::new();
-        for (pod, Sandbox { addresses, mode, .. }) in claims {
+        for (pod, sandbox @ Sandbox { addresses, .. }) in claims {
             let node = self.owners.node_of(pod).unwrap_or_default();
             let found = Vec::from_iter(addresses.iter().map(|address| self.owners.availability(node, *address)));
-            if found.contains(&Availability::Forbidden) || addresses.iter().any(|address| taken.contains(address)) {
+            let is_held = addresses.iter().any(|it| taken.contains(it) || self.owners.is_held_against(node, *it));
+            if is_held || found.contains(&Availability::Forbidden) {
                 warn_throttled!(%pod, node, ?addresses, "the node may not claim these addresses; waiting for the kubelet");
-            } else if self.pending.contains_key(pod) && !found.contains(&Availability::Reused) {
+            }
+            if is_held {
+                decisions.refuse(node, sandbox);
+            } else if self.pending.contains_key(pod) && found.iter().all(|it| *it == Availability::Free) {
                 taken.extend(addresses.iter().copied());
                 decisions.accepted.insert(pod.clone(), addresses.clone());
-            } else if mode.is_enrolled() {
+            } else if sandbox.mode.is_enrolled() {
                 decisions.contested.extend(addresses.iter().map(|address| (*address, node.to_owned())));
             }
         }

@@ -128,6 +128,12 @@ impl Owners {
         }
     }
 
+    /// Whether a Service or a pod of another node has an address, so that `node` can neither claim nor contest it.
+    pub(super) fn is_held_against(&self, node: &str, address: IpAddr) -> bool {
+        self.by_address.contains_key(&address.to_canonical())
+            && self.availability(node, address) == Availability::Forbidden
+    }
+
     pub(super) fn node_of(&self, pod: &ObjectRef) -> Option<&str> {
         self.get(pod)?.node.as_deref()
     }

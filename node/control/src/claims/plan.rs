@@ -55,6 +55,11 @@ impl Plan {
         ClusterRanges { services: all.remove(""), pods: Some(Arc::new(all)) }
     }
 
+    /// The contested addresses, each with its node.
+    pub(super) fn contested(&self) -> BTreeMap<IpAddr, String> {
+        self.0.iter().flat_map(|(node, it)| it.contested.iter().map(|address| (*address, node.clone()))).collect()
+    }
+
     /// Returns the resources that differ.
     pub(super) fn replace(&mut self, now: Plan) -> Vec<PendingChange> {
         let before = std::mem::replace(self, now).0;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meshgate_core::object::{ObjectChange, Spec};
 use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::{Key, Kind, MeshMode, Sandbox};
+use meshgate_wire::{LeafChange, Snapshot, encode_resource};
 use serde_json::{Value, json};
 
 use super::*;
@@ -153,6 +154,49 @@ fn a_sandbox_without_a_pod_contests_nothing_that_is_in_use() {
     let mut ledger = ledger();
     claim(&mut ledger, "n1", sandbox("near", "10.0.1.2"));
     assert!(planned(&mut ledger, vec![(pod("near", "n1", None).0, None)]).is_empty());
+}
+
+#[test]
+fn a_new_sandbox_contests_the_address_of_an_unenrolled_sandbox_of_its_node() {
+    let mut earlier = sandbox("near", "10.0.1.2");
+    earlier.mode = MeshMode::Off;
+    for earlier in [earlier, sandbox("deleted", "10.0.1.2")] {
+        let mut ledger = ledger();
+        ledger.set_sandboxes("n1".to_owned(), &[earlier, sandbox("early", "10.0.1.2")]);
+        assert_eq!(planned(&mut ledger, Vec::new()), ["[10.0.1.2] []"]);
+    }
+}
+
+#[test]
+fn a_new_leader_keeps_an_address_contested_until_its_node_reports() {
+    let mut ledger = ledger();
+    ledger.set_sandboxes("n1".to_owned(), &[sandbox("early", "10.0.1.3")]);
+    let plan = ledger.apply(&mut Vec::new()).into_iter();
+    let leaves = plan.map(|(key, resource)| LeafChange { key, value: resource.as_ref().map(encode_resource) });
+    let mut next = Ledger::resume(&[], &Snapshot::from_changes(&Vec::from_iter(leaves)));
+    assert_eq!(next.apply(&mut Vec::new()), []);
+    next.set_sandboxes("n1".to_owned(), &[]);
+    assert!(next.is_outdated());
+    assert_eq!(next.apply(&mut Vec::new()), [(Key::new(Kind::ADDRESS_PLAN, "", "n1"), None)]);
+}
+
+#[test]
+fn a_scheduled_pod_contests_a_free_address_that_its_node_may_not_claim() {
+    let mut ledger = ledger();
+    ledger.set_sandboxes("n1".to_owned(), &[sandbox("new", "203.0.113.1")]);
+    assert_eq!(planned(&mut ledger, Vec::new()), ["[203.0.113.1] []"]);
+    assert!(ledger.refused_nodes().is_empty());
+}
+
+#[test]
+fn a_strict_pod_is_refused_while_its_address_is_published_on_another_node() {
+    for name in ["new", "early"] {
+        let mut ledger = ledger();
+        claim(&mut ledger, "n1", sandbox(name, "10.0.2.2"));
+        assert_eq!(Vec::from_iter(ledger.refused_nodes()), ["n1"], "{name}");
+        ledger.apply(&mut vec![(pod("far", "n2", None).0, None)]);
+        assert!(ledger.refused_nodes().is_empty(), "{name}");
+    }
 }
 
 #[test]

@@ -43,7 +43,7 @@ pub struct LaggingNodes {
     /// The names of those that must know the caller's new pods before these start.
     #[prost(string, repeated, tag = "1")]
     pub nodes: Vec<String>,
-    /// The leader has the report, but no time to wait for the gateways. The caller should repeat it.
+    /// The leader has the report, but the caller's new pods cannot start yet. The caller should repeat it.
     #[prost(bool, tag = "2")]
     pub is_busy: bool,
     /// The names of some others, whose strict pods cannot send plain text to the new pods. The caller tries to tell

@@ -82,9 +82,13 @@ impl Handler {
         if !leader.report_sandboxes(&node.0, sent, sandboxes.clone()) {
             return Err(not_leading());
         }
-        let head = self.progress().await?.head;
+        let Progress { head, refused_on, .. } = self.progress().await?;
+        let repeat = || Ok(LaggingNodes::to_bytes(Vec::new(), true));
+        if refused_on.contains(&*node.0) {
+            return repeat();
+        }
         let harmless = sandboxes.and_then(|all| leader.harmless(&node.0, &circumstances.starting(all)));
-        let Ok(_permit) = self.spreading.try_acquire() else { return Ok(LaggingNodes::to_bytes(Vec::new(), true)) };
+        let Ok(_permit) = self.spreading.try_acquire() else { return repeat() };
         let limit = SPREAD_WAIT + self.commit_interval();
         let _ = timeout(limit, spread(&mut self.followers, head)).await;
         Ok(self.lagging(head, harmless.as_ref(), circumstances.unasked_for()).into())
