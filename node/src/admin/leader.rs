@@ -20,7 +20,7 @@ use prost::Message;
 use tokio::sync::watch;
 
 use super::unserved::{self, UNSERVED};
-use super::wait_target::{MAX_REASONS, WaitTarget};
+use super::wait_target::{MAX_REASONS, Scope, WaitTarget};
 
 #[doc(hidden)]
 pub use crate::compat::admin::leader::*;
@@ -166,28 +166,14 @@ impl LeaderService {
         let mut response = target.response(&expected, !already);
         response.result = if done { "live" } else { "timeout" }.to_owned();
         if done {
-            response.reasons.extend(self.uncounted(&target));
+            let (nodes, members) = (self.leader.nodes().borrow().clone(), self.members.borrow().clone());
+            response.reasons.extend(self.followers.read(|all| target.uncounted(all, &members, nodes.as_deref())));
         }
         if let Some(reasons) = target.not_bound(&expected) {
             response.result = "rejected".to_owned();
             response.reasons = reasons;
         }
         response
-    }
-
-    /// Names the gateways that a wait has left out because gossip considers them dead. They may still be serving.
-    fn uncounted(&self, target: &WaitTarget) -> Option<String> {
-        let (nodes, members) = (self.leader.nodes().borrow().clone(), self.members.borrow().clone());
-        let dead =
-            members.nodes().filter(|member| !member.alive && member.facts.roles.gateway && !member.facts.draining);
-        let may_lack = |node: &&NodeName| {
-            nodes.as_ref().is_none_or(|nodes| nodes.contains(&*node.0))
-                && !self.followers.read(|all| all.get(*node).is_some_and(|follower| target.live_on(follower)))
-        };
-        let mut names = Vec::from_iter(dead.map(|member| &member.facts.node).filter(may_lack).map(ToString::to_string));
-        let more = names.drain(names.len().min(MAX_REASONS)..).count();
-        names.extend((more > 0).then(|| format!("and {more} more")));
-        (!names.is_empty()).then(|| format!("unreachable peers are not counted: {}", names.join(", ")))
     }
 
     /// Waits until the target is live on every expected peer. Returns `false` on timeout.
@@ -255,7 +241,7 @@ impl LeaderService {
                 return Err(Box::new(rejected(reasons)));
             }
             let changed = book.changed_last().ok_or_else(|| Box::new(result("not_found")))?;
-            return Ok(WaitTarget { changed, key: None, is_everything: true, sockets: Vec::new() });
+            return Ok(WaitTarget { changed, scope: Scope::Everything, sockets: Vec::new() });
         };
         if deleted {
             while book.has_object(object) && Instant::now() < give_up {
@@ -284,7 +270,7 @@ impl LeaderService {
         let changed = if key.is_some() { book.last_change_of(object) } else { book.changed_last() };
         let sockets = if deleted { Vec::new() } else { reading.sockets };
         let changed = changed.ok_or_else(|| Box::new(result("not_found")))?;
-        Ok(WaitTarget { changed, key, is_everything: false, sockets })
+        Ok(WaitTarget { changed, scope: key.map_or(Scope::Indirect, Scope::Resource), sockets })
     }
 }
 

@@ -9,7 +9,7 @@ use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::{Member, Members};
 use meshgate_wire::{LeafChange, Snapshot};
 
-use super::heads::{Ask, HeldByNode, survey};
+use super::heads::{HeldByNode, survey};
 use super::{AdminContext, head_to_proto};
 
 /// Both root digests as one short string, which `meshctl peers` shows under ROOT. Nodes gossip and compare it, so the
@@ -92,7 +92,7 @@ pub(super) async fn verify(context: &Arc<AdminContext>, extra_time: Duration) ->
         problems.push(error.to_string());
     }
     let own_root = short_root(applied.head.roots());
-    let (members, held) = survey(context, Ask::All { extra_time }).await;
+    let (members, held) = survey(context, extra_time).await;
     let mut peers: Vec<pb::PeerDigest> = members
         .nodes()
         .filter(|member| is_shown(member))

@@ -33,7 +33,7 @@ use tonic::{Request, Response, Status};
 use super::ambient::AmbientService;
 use super::backends::{BackendsService, explain};
 use super::fan_out::{LEADER_TIMEOUT, ask_leader};
-use super::heads::{Ask, current_members};
+use super::heads::current_members;
 use super::inspect::{InspectService, Inspector};
 use super::leader::{FINDINGS, MAX_WAIT, WAIT, object_ref};
 use super::objects::ObjectsService;
@@ -150,7 +150,7 @@ impl Service {
 
     /// Counts the live peers that serve `head` or newer, and all live peers.
     async fn live(&self, head: SnapshotId) -> (u32, u32) {
-        let members = current_members(&self.context, Ask::Others).await;
+        let members = current_members(&self.context).await;
         let alive = members.nodes().filter(|member| member.alive);
         alive.fold((0, 0), |(live, all), member| {
             let own = member.facts.node == self.context.node;
@@ -184,7 +184,7 @@ impl Admin for Service {
     }
 
     async fn list_peers(&self, _: Request<pb::ListPeersRequest>) -> Result<Response<pb::ListPeersResponse>, Status> {
-        let members = current_members(&self.context, Ask::Others).await;
+        let members = current_members(&self.context).await;
         Ok(Response::new(pb::ListPeersResponse { peers: peers::list(&self.context, &members) }))
     }
 

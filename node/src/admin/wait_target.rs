@@ -1,14 +1,17 @@
 //! Decides from the peers' acknowledgements whether the change that `meshctl wait` asks about is live.
 
+use std::collections::BTreeSet;
 use std::time::Instant;
 
 use meshgate_control::status_store::ChangeStamp;
 use meshgate_core::compile::RouteSocket;
+use meshgate_core::session;
 use meshgate_core::snapshot::{Frontend, Key, Kind, SnapshotId};
 use meshgate_core::table::HeldResource;
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
-use meshgate_replica::replicate::{BindError, Follower, RequiredAcks};
+use meshgate_replica::gossip::Members;
+use meshgate_replica::replicate::{BindError, Follower, FollowerMap, RequiredAcks};
 
 use super::{count, head_to_proto};
 
@@ -18,11 +21,24 @@ pub(super) const MAX_REASONS: usize = 10;
 /// The change that must become live.
 pub(super) struct WaitTarget {
     pub changed: ChangeStamp,
-    pub key: Option<Key>,
-    /// Whether it is the whole configuration, which is not live while a peer holds any resource back.
-    pub is_everything: bool,
+    pub scope: Scope,
     /// The sockets that serve the target, if it is a route or a ListenerSet.
     pub sockets: Vec<RouteSocket>,
+}
+
+/// The resources that a peer must not hold back.
+#[derive(PartialEq)]
+pub(super) enum Scope {
+    Everything,
+    Resource(Key),
+    /// The object has no resource of its own, such as a ReferenceGrant.
+    Indirect,
+}
+
+impl Scope {
+    fn is_resource(&self, key: &Key) -> bool {
+        matches!(self, Scope::Resource(own) if own == key)
+    }
 }
 
 impl WaitTarget {
@@ -30,9 +46,11 @@ impl WaitTarget {
         follower.ack.live >= self.changed.head && self.held_by(follower).next().is_none()
     }
 
-    /// The parts of the target that a peer holds back.
+    /// The parts of the target that a peer holds back. Any object may need the key of sessions and logins.
     fn held_by<'a>(&'a self, follower: &'a Follower) -> impl Iterator<Item = &'a HeldResource> {
-        follower.ack.held.iter().filter(|held| self.is_everything || self.key.as_ref() == Some(&held.key))
+        follower.ack.held.iter().filter(|HeldResource { key, .. }| {
+            self.scope == Scope::Everything || self.scope.is_resource(key) || *key == session::sealing_key()
+        })
     }
 
     /// Whether the change is live on every peer that is still waited for.
@@ -80,6 +98,25 @@ impl WaitTarget {
         silent.chain(held.take(MAX_REASONS)).collect()
     }
 
+    /// Names the gateways that the wait has left out because gossip considers them dead. They may still be serving.
+    /// `nodes` holds the names of the Kubernetes Nodes, if they are known.
+    pub(super) fn uncounted(
+        &self,
+        followers: &FollowerMap,
+        members: &Members,
+        nodes: Option<&BTreeSet<String>>,
+    ) -> Option<String> {
+        let dead = members.nodes().filter(|it| !it.alive && it.facts.roles.gateway && !it.facts.draining);
+        let may_lack = |node: &&NodeName| {
+            nodes.is_none_or(|nodes| nodes.contains(&*node.0))
+                && !followers.get(*node).is_some_and(|it| self.live_on(it))
+        };
+        let mut names = Vec::from_iter(dead.map(|member| &member.facts.node).filter(may_lack).map(ToString::to_string));
+        let more = names.drain(names.len().min(MAX_REASONS)..).count();
+        names.extend((more > 0).then(|| format!("and {more} more")));
+        (!names.is_empty()).then(|| format!("unreachable peers are not counted: {}", names.join(", ")))
+    }
+
     /// The peers' bind errors that concern the target.
     pub(super) fn not_bound(&self, expected: &RequiredAcks) -> Option<Vec<String>> {
         let followers = expected.peers.iter().filter_map(|(node, follower)| Some((node, follower.as_ref()?)));
@@ -103,18 +140,16 @@ impl WaitTarget {
         let of_route = |error: &BindError| all_broken && self.sockets.iter().any(|socket| breaks(error, socket));
         // A failure to capture a pod is a warning, and does not reject a change.
         let errors = errors.iter().filter(|error| error.gateway.kind != Kind::Workload);
-        errors.filter(|error| self.key.as_ref() == Some(&error.gateway) || of_route(error)).collect()
+        errors.filter(|error| self.scope.is_resource(&error.gateway) || of_route(error)).collect()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
     use crate::admin::testing::{HEAD, member};
     use meshgate_identity::InstanceId;
-    use meshgate_replica::gossip::{Member, Members};
+    use meshgate_replica::gossip::Member;
     use meshgate_replica::replicate::Ack;
 
     fn follower(node: &str, instance: u64, connected: bool, live: SnapshotId) -> (NodeName, Follower) {
@@ -123,9 +158,7 @@ mod tests {
     }
 
     fn done(followers: &[(NodeName, Follower)], members: &[Member], settled: bool) -> bool {
-        let changed = ChangeStamp { head: HEAD, read_at: Instant::now() };
-        let target = WaitTarget { changed, key: None, is_everything: true, sockets: Vec::new() };
-        target.done(&expected(followers, members, None, settled))
+        target(Scope::Everything).done(&expected(followers, members, None, settled))
     }
 
     fn expected(
@@ -156,6 +189,29 @@ mod tests {
         let key = Key::new(Kind::Certificate, "shop", "tls");
         holding.ack.held.push(HeldResource { key, reason: "its private key is not available yet".to_owned() });
         assert!(!done(&[(node, holding)], &[member("a", true)], true));
+    }
+
+    fn target(scope: Scope) -> WaitTarget {
+        WaitTarget { changed: ChangeStamp { head: HEAD, read_at: Instant::now() }, scope, sockets: Vec::new() }
+    }
+
+    #[test]
+    fn no_object_is_live_on_a_peer_without_the_key_of_sessions() {
+        let service = target(Scope::Resource(Key::new(Kind::Service, "shop", "cart")));
+        for (key, is_live) in [(Key::new(Kind::Certificate, "other", "tls"), true), (session::sealing_key(), false)] {
+            let (_, mut holding) = follower("a", 1, true, HEAD);
+            holding.ack.held.push(HeldResource { key, reason: String::new() });
+            assert_eq!(service.live_on(&holding), is_live);
+        }
+    }
+
+    #[test]
+    fn a_dead_gateway_is_named_unless_it_has_the_change() {
+        let followers = [follower("a", 1, true, HEAD), follower("b", 1, false, HEAD)].into();
+        let members = Members::of(vec![member("a", true), member("b", false), member("c", false)]);
+        let uncounted = |nodes| target(Scope::Everything).uncounted(&followers, &members, nodes);
+        assert_eq!(uncounted(None).unwrap(), "unreachable peers are not counted: c");
+        assert_eq!(uncounted(Some(&BTreeSet::new())), None, "its Node was deleted");
     }
 
     #[test]

@@ -105,7 +105,15 @@ pub(super) async fn build(
         false => data_plane::none(&base, &mesh.replica, tunnel_runner, tasks, &mut handles)?,
     };
     tasks.spawn_ok("members", peers.run(members.clone()));
-    wiring::follow_live(tasks, (data.live.clone(), data.captured), &data.pods, &mesh.replica, live_sender);
+    let keys = config.has(Role::Gateway).then(|| Arc::clone(&base.keys));
+    super::live_report::follow_live(
+        tasks,
+        (data.live.clone(), data.captured),
+        &data.pods,
+        keys,
+        &mesh.replica,
+        live_sender,
+    );
     base.announce_pods(data.ambient.clone(), &mesh, members.clone(), tasks);
     if let Some(requests) = data.key_requests {
         let calls = key_sets::request_refreshes(requests, mesh.caller.clone(), members.clone(), drain.clone());

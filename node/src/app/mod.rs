@@ -11,6 +11,7 @@ mod discovery;
 mod enrollment;
 mod issuer;
 mod key_sets;
+mod live_report;
 mod new_pods;
 mod node_metadata;
 mod ownership;

@@ -16,7 +16,7 @@ use meshgate_core::table::Table;
 use meshgate_replica::replicate::{BindError, FollowerMap, Followers};
 use meshgate_runtime::drain::{Drain, Phase};
 
-use super::wiring::node_problem;
+use super::live_report::node_problem;
 
 /// Code of the finding about a pod that its node fails to capture.
 const POD_UNCAPTURED: &str = "MG0506";

@@ -5,7 +5,7 @@ mod site;
 use meshgate_proto::admin::admin_client::AdminClient;
 use meshgate_proto::admin::inspect_client::InspectClient;
 use meshgate_proto::admin::traffic_client::TrafficClient;
-use meshgate_proto::admin::{ListCertificatesRequest, ListGatewaysRequest, TapRequest, WaitRequest};
+use meshgate_proto::admin::{ListCertificatesRequest, ListGatewaysRequest, TapRequest, VerifyRequest, WaitRequest};
 
 use self::site::{EDGE, Site, request, serves, under_load};
 use crate::admin::manifest;
@@ -39,6 +39,24 @@ fn a_node_outside_the_set_has_no_key_and_is_refused_one() {
     assert_ne!(site.given(190, 191, &all), all, "a node that drains gets no listener key");
     site.eventually("the former one erases its keys", || request(191, "").is_empty() && site.keys(191) == shared);
     assert_eq!(site.given(190, 191, &all), shared);
+}
+
+#[test]
+fn a_gateway_reports_a_missing_session_key_until_it_has_the_key() {
+    let site = Site::new(77);
+    let peers = [77, 79].map(|number| site.start(number));
+    site.eventually("the gateway has the shared key", || !site.keys(79).is_empty());
+    drop(peers);
+    std::fs::remove_dir_all(site.path().join("run/keys/n79")).unwrap();
+    let _gateway = site.start(79);
+    let mut admin = AdminClient::new(site.admin(79));
+    let mut held = || {
+        let verified = site.runtime.block_on(admin.verify(VerifyRequest::default())).unwrap().into_inner();
+        Vec::from_iter(verified.peers.into_iter().flat_map(|peer| peer.held))
+    };
+    site.eventually("the key is reported", || held().iter().any(|it| it.contains("key of sessions and logins")));
+    let _leader = site.start(77);
+    site.eventually("the report ends", || held().is_empty());
 }
 
 #[test]

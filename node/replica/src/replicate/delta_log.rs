@@ -31,7 +31,7 @@ const MAX_RECENT_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum size of a delta that is not packed. Peers of 0.3.0 and earlier accept no larger one.
 pub(super) const MAX_PLAIN_BYTES: usize = 4 * 1024 * 1024;
 /// Maximum size of a delta before it is packed. A follower that needs more gets a full snapshot. With 5,000 nodes, pods
-/// change about 10 MiB of resources in a minute, and a failover must not cost every follower a snapshot.
+/// change an estimated 10 MiB of resources in a minute, and a failover must not cost every follower a snapshot.
 pub(super) const MAX_DELTA_BYTES: usize = 32 * 1024 * 1024;
 
 /// A commit that is ready to be sent.
