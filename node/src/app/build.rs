@@ -88,7 +88,7 @@ pub(super) async fn build(
     let (tunnel, gossip, tunnel_runner) = base.tunnel(peers.directory())?;
     // Before the edge starts, because it closes the inherited sockets that are left.
     let admin_sockets = wiring::AdminSockets::open(config, &base.handover)?;
-    let cluster = base.start_gossip(gossip, tasks);
+    let cluster = base.start_gossip(gossip, tasks)?;
     let members = cluster.members();
     let (live_sender, live) = watch::channel(replicate::LiveReport::default());
     let mesh = base.replication(&members, peers.view(), live, tasks)?;
@@ -326,7 +326,7 @@ impl<'a> Base<'a> {
         Ok(bound)
     }
 
-    fn start_gossip(&self, gossip: GossipChannel, tasks: &mut Tasks) -> GossipHandle {
+    fn start_gossip(&self, gossip: GossipChannel, tasks: &mut Tasks) -> anyhow::Result<GossipHandle> {
         let config = GossipConfig {
             identity: self.member.identity.clone(),
             gossip_addr: self.config.at(self.config.ports.tunnel),
@@ -336,12 +336,12 @@ impl<'a> Base<'a> {
         let facts = node_metadata::initial(self.config, &self.member.identity);
         let (cluster, runner) = GossipHandle::start(config, gossip.outgoing, gossip.incoming, facts);
         self.telemetry.register(|registry| cluster.metrics().register(registry));
-        tasks.spawn_ok("gossip", runner.with_handover(self.handover.clone()).run(self.drain.clone()));
+        wiring::gossip_thread(tasks, runner.with_handover(self.handover.clone()), self.drain.clone())?;
         let seeds = self.member.seeds.clone();
         let introducing =
             wiring::introduce(cluster.clone(), self.node.clone(), seeds, self.handover.clone(), self.drain.clone());
         tasks.spawn_ok("introductions", introducing);
-        cluster
+        Ok(cluster)
     }
 
     fn replication(

@@ -87,7 +87,7 @@ impl Meter {
         loop {
             let mut usages = Vec::new();
             if leader.term().is_some() {
-                // It reads all resources, which would delay replication and gossip.
+                // It reads all resources, which would delay replication.
                 let meter = Arc::clone(&self);
                 usages = tokio::task::spawn_blocking(move || meter.measure()).await.unwrap_or_default();
             }

@@ -48,7 +48,7 @@ use tracing::{error, info};
 /// How long tasks may take to stop after [`Phase::Cut`].
 const END_WITHIN: Duration = Duration::from_secs(5);
 
-/// Threads of the control runtime: replication, gossip, election.
+/// Threads of the control runtime: replication and election.
 const CONTROL_THREADS: usize = 2;
 
 /// How a peer's process relates to its surroundings.

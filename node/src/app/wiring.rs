@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use futures_util::Stream;
 use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, Stream};
 use meshgate_config::{Config, base_address};
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::{KeyStore, MeshTls, NodeName};
-use meshgate_replica::gossip::{GossipHandle, Members};
+use meshgate_replica::gossip::{GossipHandle, GossipRunner, Members};
 use meshgate_replica::replicate::{Applied, BoxedIo, ForwardError, ForwardHandler};
 use meshgate_runtime::conn_limit::ConnectionLimiter;
 use meshgate_runtime::drain::{Drain, Phase};
@@ -37,6 +37,8 @@ const MAX_HANDSHAKES_EACH: usize = 8;
 
 /// A listener key that no table has needed for this long is forgotten.
 const KEY_GRACE: Duration = Duration::from_secs(2);
+/// The interval of the search for such keys while no table is applied and the last search found none.
+const KEY_IDLE_CHECK: Duration = Duration::from_secs(30);
 
 /// How often, and for how long, a starting peer contacts its seeds.
 const INTRODUCE_EVERY: Duration = Duration::from_millis(100);
@@ -196,16 +198,23 @@ pub(super) async fn informed(
 /// dropped with that table. If a new head needs a key just as it is dropped, the replica fetches it again.
 pub(super) async fn drop_unused_keys(
     keys: Arc<KeyStore>,
-    applied: watch::Receiver<Option<Arc<Applied>>>,
+    mut applied: watch::Receiver<Option<Arc<Applied>>>,
     drain: Drain,
 ) {
     let mut unused_before: BTreeSet<[u8; 32]> = BTreeSet::new();
+    applied.mark_changed();
     loop {
+        let due = async {
+            if unused_before.is_empty() {
+                let _ = tokio::time::timeout(KEY_IDLE_CHECK, applied.changed()).await;
+            }
+            tokio::time::sleep(KEY_GRACE).await;
+        };
         tokio::select! {
-            () = tokio::time::sleep(KEY_GRACE) => {}
+            () = due => {}
             () = drain.reached(Phase::Cut) => return,
         }
-        let Some(now) = applied.borrow().clone() else { continue };
+        let Some(now) = applied.borrow_and_update().clone() else { continue };
         let needed: BTreeSet<[u8; 32]> = now.table.needed_keys().collect();
         let held: BTreeSet<[u8; 32]> = keys.hashes().into_iter().collect();
         let unused: BTreeSet<[u8; 32]> = held.difference(&needed).copied().collect();
@@ -273,6 +282,12 @@ pub(super) fn tunnel_thread(
             }
         })
     })
+}
+
+/// Runs gossip on its own runtime. A large apply then delays no heartbeat, and a message wakes only one thread.
+pub(super) fn gossip_thread(tasks: &mut Tasks, runner: GossipRunner, drain: Drain) -> anyhow::Result<()> {
+    // The thread has nothing to finish after the drain, so nobody joins it.
+    with_runtime(tasks, drain.clone(), "gossip", move || Box::pin(runner.run(drain).map(Ok))).map(drop)
 }
 
 /// Inherits or binds a listener that stays open as long as the process.

@@ -47,7 +47,7 @@ fn stalled(number: u8, runtime: &str) -> (Option<i32>, String, Duration) {
 #[test]
 fn a_runtime_that_stands_still_ends_the_process() {
     let _cores = reserve_cores(2);
-    let runtimes = ["control", "tunnel", "admin", "edge-0", "edge-accept"];
+    let runtimes = ["control", "tunnel", "gossip", "admin", "edge-0", "edge-accept"];
     let numbers = (FIRST_NUMBER + 1..).take(runtimes.len()).inspect(|number| peer::reserve(*number));
     let threads: Vec<_> =
         numbers.zip(runtimes).map(|(number, runtime)| thread::spawn(move || stalled(number, runtime))).collect();

@@ -152,6 +152,10 @@ impl Directory {
         self.departed.iter().filter_map(|id| since(self.get(id)?)).max()
     }
 
+    pub(super) fn has_news(&self) -> bool {
+        !self.news.is_empty()
+    }
+
     pub(super) fn take_news(&mut self) -> BTreeSet<ChitchatId> {
         std::mem::take(&mut self.news)
     }

@@ -160,8 +160,10 @@ impl Membership {
         if self.directory.change != Change::None {
             self.disturbed = self.rounds;
         }
-        let to = self.neighbors_to_tell();
-        self.sync.offer_news(&mut self.directory, &to, now);
+        if self.directory.has_news() {
+            let to = self.neighbors_to_tell();
+            self.sync.offer_news(&mut self.directory, &to, now);
+        }
     }
 
     /// Counts the rounds that have `passed`. Returns the neighbors with which chitchat should begin an exchange.
@@ -192,7 +194,9 @@ impl Membership {
                 self.directory.set_status(id, Status::Suspected(now), now);
             }
         }
-        self.neighbors.iter().flat_map(Neighbors::near).for_each(|id| self.sync.warn(&self.directory, id, now));
+        if self.directory.last_suspicion().is_some() {
+            self.neighbors.iter().flat_map(Neighbors::near).for_each(|id| self.sync.warn(&self.directory, id, now));
+        }
         if self.rounds >= self.compared + if self.is_calm() { CALM_COMPARE_EVERY } else { COMPARE_EVERY }
             && let Some(id) = round.contacts.iter().find(|id| self.directory.supports_neighbors(id))
         {

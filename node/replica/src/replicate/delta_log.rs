@@ -34,6 +34,11 @@ pub(super) const MAX_PLAIN_BYTES: usize = 4 * 1024 * 1024;
 /// change an estimated 10 MiB of resources in a minute, and a failover must not cost every follower a snapshot.
 pub(super) const MAX_DELTA_BYTES: usize = 32 * 1024 * 1024;
 
+/// The size above which a delta saves too little against a snapshot of `whole` bytes. It is never below `floor`.
+fn max_delta_bytes(whole: usize, floor: usize) -> usize {
+    (whole / 2).clamp(floor, MAX_DELTA_BYTES)
+}
+
 /// A commit that is ready to be sent.
 #[derive(Debug)]
 pub(super) struct Delta {
@@ -98,7 +103,7 @@ impl DeltaLog {
     /// Appends a commit, which follows the state `before`. One that exceeds half of `whole`, the snapshot's size, clears
     /// the log instead, because a full snapshot costs little more and is sent in chunks.
     pub(super) fn push(&self, commit: Arc<Commit>, before: Option<(&SignedHeader, &Snapshot)>, whole: usize) {
-        if commit.bytes() > (whole / 2).clamp(SMALL, MAX_DELTA_BYTES) {
+        if commit.bytes() > max_delta_bytes(whole, SMALL) {
             *self.0.lock() = Commits::default();
             return;
         }
@@ -150,7 +155,7 @@ impl DeltaLog {
         let commit = Commit { head: head.clone(), base: held, changes: keys.into_iter().map(current).collect() };
         let delta = Delta::new(Arc::new(commit), None);
         let log = &mut *self.0.lock();
-        if delta.bytes > (snapshot.bytes() / 2).clamp(MAX_PLAIN_BYTES, MAX_DELTA_BYTES) {
+        if delta.bytes > max_delta_bytes(snapshot.bytes(), MAX_PLAIN_BYTES) {
             log.too_old = log.too_old.max(Some(held));
             return None;
         }
