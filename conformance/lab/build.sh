@@ -2,7 +2,7 @@
 # Builds programs and images into the cache. A target is a function build_NAME
 # and folders of sources; it is built when either has changed since its stamp.
 
-targets=(tools lab balancer runtime coredns crds echo cert-manager protocols login dex ext-authz netpol suite-v1.6.3 suite-v1.7.0)
+targets=(tools lab balancer runtime coredns crds echo curl cert-manager protocols login dex ext-authz netpol suite-v1.6.3 suite-v1.7.0)
 bare_targets=(tools lab balancer runtime)
 cluster_targets=("${bare_targets[@]}" coredns crds)
 # For large programs whose speed does not matter: it halves the build. The standard library stays as it is cached.
@@ -48,6 +48,7 @@ stamp_of() { # TARGET : the same in every checkout
     balancer) folder="lab/balancer lab/go.mod" ;;
     netpol) folder="lab/netpol lab/go.mod" ;;
     echo) folder="suite-v1.6.3 echo-advanced" ;;
+    curl) folder=tools ;;
     ext-authz) folder=echo-advanced ;;
     crds) folder=suite-v1.6.3/go.mod ;;
     suite-v1.7.0) folder="suite-v1.7.0 suite-v1.6.3/cmd" ;;
@@ -128,6 +129,11 @@ build_echo() { # the images that the suites' manifests name; README.md says what
   pack echo-advanced.tar "${tags[@]}" -user 65532:65532 -env PATH=/usr/local/bin -entrypoint /usr/local/bin/server \
     "$bin/echo-server=/usr/local/bin/server" "$bin/echo-client=/usr/local/bin/client" \
     "$cache/certificates/cert.pem=/cert.crt" "$cache/certificates/key.pem=/cert.key"
+}
+build_curl() { # stands in for the image of the sample application's client, with this machine's programs
+  local file files=()
+  for file in /usr/bin/{curl,sh,sleep} $(ldd /usr/bin/{curl,sh,sleep} | grep -oE '/\S+\.so[^ ]*' | sort -u); do files+=("$file=$file"); done
+  pack curl.tar -tag docker.io/curlimages/curl:8.11.1 -env PATH=/usr/bin -entrypoint /usr/bin/curl "${files[@]}"
 }
 build_cert-manager() {
   local folder file

@@ -83,6 +83,8 @@ enum Command {
     },
     /// Run three peers and their backends on this machine, without a cluster.
     Demo(meshgate_demo::Flags),
+    /// Respond to each request with a description of it, as a pod of the guides' sample application.
+    Echo(meshgate_demo::pod::Options),
 }
 
 #[derive(clap::Args)]
@@ -259,6 +261,7 @@ fn main() -> ExitCode {
             meshgate_dataplane::capture::add_local_routes(&ranges).map(|()| ExitCode::SUCCESS)
         }
         Command::Demo(flags) => meshgate_demo::run_with(flags),
+        Command::Echo(options) => meshgate_demo::pod::run(options).map(|()| ExitCode::SUCCESS),
     };
     result.unwrap_or_else(|error| {
         eprintln!("meshgate: {error:#}");

@@ -2,26 +2,31 @@
 //!
 //! That restriction is what the demo's proof rests on: a response from a pod of another node can only have come through
 //! that node's peer, and so through the tunnel. The identity provider's pod is the exception, because browsers visit it.
+//! `meshgate echo` runs one backend as a real pod, which accepts every client.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::Context;
 use bytes::Bytes;
-use http::{Request, Response, StatusCode, header};
-use http_body_util::{BodyExt, Full, Limited};
-use hyper::body::Incoming;
+use http::{HeaderMap, HeaderValue, Request, Response, StatusCode, header};
+use http_body_util::combinators::BoxBody;
+use http_body_util::{BodyExt, Full, Limited, StreamBody};
+use hyper::body::{Frame, Incoming};
 use hyper::service::service_fn;
-use hyper_util::rt::TokioIo;
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::server::conn::auto;
 use meshgate_config::base_address;
 use serde::{Deserialize, Serialize};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio_rustls::TlsAcceptor;
 
 use crate::provider::{self, Provider};
 
@@ -33,6 +38,12 @@ const MAX_BODY: usize = 1 << 20;
 const MAX_DELAY: Duration = Duration::from_secs(5);
 /// The pause after an accept error, such as running out of file descriptors, so that the loop does not spin.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);
+/// How long a client may take for its TLS handshake.
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+/// The content type of gRPC, without a suffix such as `+proto`.
+const GRPC: &str = "application/grpc";
+
+type Body = BoxBody<Bytes, Infallible>;
 
 /// One backend: a pod's port.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -102,12 +113,16 @@ impl EchoBackends {
         let counters = Arc::new(Counters::default());
         let mut tasks = JoinSet::new();
         for backend in &backends {
-            let listener = TcpListener::bind(backend.address)
-                .await
-                .with_context(|| format!("cannot start the echo backend {} on {}", backend.pod, backend.address))?;
-            let provider =
-                (backend.service == provider::SERVICE).then(|| Provider::new(backend.address)).transpose()?;
-            tasks.spawn(accept(listener, Arc::new(Pod { backend: backend.clone(), provider }), Arc::clone(&counters)));
+            let issuer = (backend.service == provider::SERVICE).then(|| format!("http://{}", backend.address));
+            let pod = Pod {
+                name: backend.pod.clone(),
+                node: backend.node.clone(),
+                service: backend.service.clone(),
+                only_client: issuer.is_none().then(|| base_address(backend.number)),
+                provider: issuer.map(Provider::new).transpose()?,
+                tls: None,
+            };
+            pod.start(backend.address, &counters, &mut tasks).await?;
         }
         Ok(EchoBackends { counters, tasks, backends })
     }
@@ -129,10 +144,52 @@ impl EchoBackends {
 }
 
 /// What listens at a backend's address.
-struct Pod {
-    backend: Backend,
+pub(crate) struct Pod {
+    /// The pod's name.
+    pub name: String,
+    /// Its node.
+    pub node: String,
+    /// Its Service, `namespace/name`.
+    pub service: String,
+    /// If set, TCP connections from other addresses are closed unread.
+    pub only_client: Option<IpAddr>,
     /// If set, it responds instead of the echo.
-    provider: Option<Provider>,
+    pub provider: Option<Provider>,
+    /// If set, every TCP connection starts with a TLS handshake.
+    pub tls: Option<TlsAcceptor>,
+}
+
+impl Pod {
+    /// Binds the address for TCP and UDP, and serves both in `tasks`.
+    ///
+    /// # Errors
+    /// The address cannot be bound. The error names it.
+    pub(crate) async fn start(
+        self,
+        address: SocketAddr,
+        counters: &Arc<Counters>,
+        tasks: &mut JoinSet<()>,
+    ) -> anyhow::Result<()> {
+        let failure = || format!("cannot start the echo backend {} on {address}", self.name);
+        let listener = TcpListener::bind(address).await.with_context(failure)?;
+        let socket = UdpSocket::bind(address).await.with_context(failure)?;
+        tasks.spawn(return_datagrams(socket));
+        tasks.spawn(accept(listener, Arc::new(self), Arc::clone(counters)));
+        Ok(())
+    }
+}
+
+/// Sends each datagram back to its sender.
+async fn return_datagrams(socket: UdpSocket) {
+    let mut buffer = vec![0; usize::from(u16::MAX)];
+    loop {
+        let Ok((length, from)) = socket.recv_from(&mut buffer).await else {
+            tokio::time::sleep(ACCEPT_PAUSE).await;
+            continue;
+        };
+        // A datagram may be lost.
+        let _ = socket.send_to(&buffer[..length], from).await;
+    }
 }
 
 async fn accept(listener: TcpListener, pod: Arc<Pod>, counters: Arc<Counters>) {
@@ -145,22 +202,33 @@ async fn accept(listener: TcpListener, pod: Arc<Pod>, counters: Arc<Counters>) {
             tokio::time::sleep(ACCEPT_PAUSE).await;
             continue;
         };
-        if pod.provider.is_none() && from.ip() != base_address(pod.backend.number) {
+        let from = SocketAddr::new(from.ip().to_canonical(), from.port());
+        if pod.only_client.is_some_and(|client| client != from.ip()) {
             counters.refused.fetch_add(1, Ordering::Relaxed);
             continue;
         }
         counters.accepted.fetch_add(1, Ordering::Relaxed);
         let (pod, counters) = (Arc::clone(&pod), Arc::clone(&counters));
         connections.spawn(async move {
-            serve(stream, from, pod, counters).await;
+            // An error here only costs latency.
+            let _ = stream.set_nodelay(true);
+            match pod.tls.clone() {
+                None => serve(stream, from, pod, counters).await,
+                Some(tls) => {
+                    if let Ok(Ok(stream)) = tokio::time::timeout(HANDSHAKE_TIMEOUT, tls.accept(stream)).await {
+                        serve(stream, from, pod, counters).await;
+                    }
+                }
+            }
             drop(permit);
         });
     }
 }
 
-async fn serve(stream: TcpStream, from: SocketAddr, pod: Arc<Pod>, counters: Arc<Counters>) {
-    // An error here only costs latency.
-    let _ = stream.set_nodelay(true);
+async fn serve<S>(stream: S, from: SocketAddr, pod: Arc<Pod>, counters: Arc<Counters>)
+where
+    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
+{
     let service = service_fn(move |request: Request<Incoming>| {
         counters.requests.fetch_add(u64::from(pod.provider.is_none()), Ordering::Relaxed);
         if delay(request.uri().query()).is_some() {
@@ -169,22 +237,17 @@ async fn serve(stream: TcpStream, from: SocketAddr, pod: Arc<Pod>, counters: Arc
         handle(request, from, Arc::clone(&pod))
     });
     // The peer may abort a connection, which is not an error here.
-    let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
+    let _ = auto::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service).await;
 }
 
-async fn handle(
-    request: Request<Incoming>,
-    from: SocketAddr,
-    pod: Arc<Pod>,
-) -> Result<Response<Full<Bytes>>, Infallible> {
+async fn handle(request: Request<Incoming>, from: SocketAddr, pod: Arc<Pod>) -> Result<Response<Body>, Infallible> {
     let (head, body) = request.into_parts();
     let Ok(body) = Limited::new(body, MAX_BODY).collect().await else {
         return Ok(respond(StatusCode::PAYLOAD_TOO_LARGE, Bytes::new()));
     };
     if let Some(provider) = &pod.provider {
-        return Ok(provider.respond(&head.uri, &body.to_bytes()).map(Full::new));
+        return Ok(provider.respond(&head.uri, &body.to_bytes()).map(|body| Full::new(body).boxed()));
     }
-    let backend = &pod.backend;
     if let Some(delay) = delay(head.uri.query()) {
         tokio::time::sleep(delay).await;
     }
@@ -199,13 +262,14 @@ async fn handle(
             })
             .or_insert_with(|| text.clone().into_owned());
     }
+    let host = headers.get(header::HOST.as_str()).cloned().or_else(|| head.uri.authority().map(ToString::to_string));
     let echo = Echo {
-        pod: backend.pod.clone(),
-        node: backend.node.clone(),
-        service: backend.service.clone(),
+        pod: pod.name.clone(),
+        node: pod.node.clone(),
+        service: pod.service.clone(),
         method: head.method.to_string(),
         path: head.uri.path_and_query().map_or_else(String::new, ToString::to_string),
-        host: headers.get(header::HOST.as_str()).cloned().unwrap_or_default(),
+        host: host.unwrap_or_default(),
         headers,
         body_bytes: body.to_bytes().len(),
         client: from.to_string(),
@@ -215,20 +279,61 @@ async fn handle(
         return Ok(respond(StatusCode::INTERNAL_SERVER_ERROR, Bytes::new()));
     };
     text.push(b'\n');
-    Ok(respond(StatusCode::OK, text.into()))
+    if head.headers.get(header::CONTENT_TYPE).is_some_and(is_grpc) {
+        return Ok(respond_grpc(&text));
+    }
+    Ok(respond(status(head.uri.query()).unwrap_or(StatusCode::OK), text.into()))
+}
+
+fn parameter<'a>(query: Option<&'a str>, name: &str) -> Option<&'a str> {
+    query?.split('&').find_map(|pair| pair.strip_prefix(name)?.strip_prefix('='))
+}
+
+/// The final status that `?status=` asks for.
+fn status(query: Option<&str>) -> Option<StatusCode> {
+    parameter(query, "status")?.parse::<StatusCode>().ok().filter(|status| (200..600).contains(&status.as_u16()))
 }
 
 /// The delay that `?delay-ms=` asks for, at most [`MAX_DELAY`].
 fn delay(query: Option<&str>) -> Option<Duration> {
-    let value = query?.split('&').find_map(|pair| pair.strip_prefix("delay-ms="))?;
-    Some(Duration::from_millis(value.parse().ok()?).min(MAX_DELAY))
+    Some(Duration::from_millis(parameter(query, "delay-ms")?.parse().ok()?).min(MAX_DELAY))
 }
 
-fn respond(status: StatusCode, body: Bytes) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(body));
+fn respond(status: StatusCode, body: Bytes) -> Response<Body> {
+    let mut response = Response::new(Full::new(body).boxed());
     *response.status_mut() = status;
-    response.headers_mut().insert(header::CONTENT_TYPE, header::HeaderValue::from_static("application/json"));
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response
+}
+
+fn is_grpc(content_type: &HeaderValue) -> bool {
+    matches!(content_type.as_bytes().strip_prefix(GRPC.as_bytes()), Some([] | [b'+' | b';', ..]))
+}
+
+/// A successful gRPC response with one message.
+fn respond_grpc(text: &[u8]) -> Response<Body> {
+    let mut trailers = HeaderMap::new();
+    trailers.insert("grpc-status", HeaderValue::from_static("0"));
+    // A stream has no known length, so hyper adds no Content-Length.
+    let frames = [Frame::data(grpc_message(text)), Frame::trailers(trailers)].map(Ok::<_, Infallible>);
+    let mut response = Response::new(StreamBody::new(futures_util::stream::iter(frames)).boxed());
+    response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static(GRPC));
+    response
+}
+
+/// An uncompressed gRPC message whose field 1 is the text, as in `google.protobuf.StringValue`.
+fn grpc_message(text: &[u8]) -> Bytes {
+    const FIELD_1_WITH_LENGTH: u8 = 0x0a;
+    let mut message = vec![FIELD_1_WITH_LENGTH];
+    let mut length = text.len();
+    while length >= 0x80 {
+        message.push(length.to_le_bytes()[0] | 0x80);
+        length >>= 7;
+    }
+    message.push(length.to_le_bytes()[0]);
+    message.extend_from_slice(text);
+    let prefix = u32::try_from(message.len()).unwrap_or(u32::MAX).to_be_bytes();
+    [&[0u8][..], &prefix[..], &message[..]].concat().into()
 }
 
 #[cfg(test)]
@@ -301,6 +406,30 @@ mod tests {
             Backend { address, pod: "cart-2".into(), service: "edge/cart".into(), node: "node-i".into(), number: 9 };
         let message = format!("{:#}", EchoBackends::start(vec![backend]).await.unwrap_err());
         assert!(message.contains("cart-2") && message.contains(&address.to_string()), "{message}");
+    }
+
+    #[tokio::test]
+    async fn a_datagram_comes_back() {
+        let (_echoes, address) = echoes().await;
+        let socket = UdpSocket::bind("127.9.0.1:0").await.unwrap();
+        socket.send_to(b"hello", address).await.unwrap();
+        let mut buffer = [0; 16];
+        let length = socket.recv(&mut buffer).await.unwrap();
+        assert_eq!(&buffer[..length], b"hello");
+    }
+
+    #[test]
+    fn a_grpc_message_holds_the_text_in_field_1() {
+        assert_eq!(&grpc_message(b"hi")[..], b"\0\0\0\0\x04\x0a\x02hi");
+        assert_eq!(&grpc_message(&[b'a'; 300])[..8], b"\0\0\0\x01\x2f\x0a\xac\x02");
+    }
+
+    #[test]
+    fn only_a_final_status_can_be_asked_for() {
+        assert_eq!(status(Some("a=1&status=503")), Some(StatusCode::SERVICE_UNAVAILABLE));
+        for query in ["status=101", "status=600", "status=open", "statuses=503"] {
+            assert_eq!(status(Some(query)), None, "{query}");
+        }
     }
 
     #[test]

@@ -18,6 +18,7 @@ mod layout;
 mod listeners;
 mod live;
 mod manifest;
+pub mod pod;
 mod preflight;
 mod provider;
 mod screen;

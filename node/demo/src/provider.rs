@@ -1,7 +1,6 @@
 //! A minimal OpenID Connect provider for the demo's login. It has one user and asks for no password.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::net::SocketAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -35,13 +34,13 @@ pub(crate) struct Provider {
 }
 
 impl Provider {
-    /// A provider with a new key, whose issuer is `http://ADDRESS`.
+    /// A provider with a new key, whose endpoints are below the URL `issuer`.
     ///
     /// # Errors
     /// No key can be generated.
-    pub(crate) fn new(address: SocketAddr) -> anyhow::Result<Self> {
+    pub(crate) fn new(issuer: String) -> anyhow::Result<Self> {
         let key = Ed25519KeyPair::generate().map_err(|_| anyhow!("cannot generate a signing key"))?;
-        Ok(Provider { issuer: format!("http://{address}"), key, codes: Mutex::default() })
+        Ok(Provider { issuer, key, codes: Mutex::default() })
     }
 
     /// The response to a request. An invalid request gets 400 with the reason.
