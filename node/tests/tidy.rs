@@ -14,7 +14,7 @@ use std::process::Command;
 
 /// The crates by folder, from the top layer down. A crate depends only on crates of lower layers.
 const CRATE_LAYERS: &[&[&str]] = &[
-    &["node", "node/fuzz", "node/testkit", "ctl", "bench"],
+    &["node", "node/fuzz", "node/pack", "node/testkit", "ctl", "bench"],
     &["node/demo", "node/dataplane", "node/control"],
     &["node/tunnel", "node/replica", "ctl/dashboard"],
     &["node/identity", "node/http", "node/ambient"],
