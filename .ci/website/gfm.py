@@ -32,6 +32,7 @@ def render_fence(_renderer: Any, tokens: Sequence[Token], index: int, _options: 
     return f'<div class="highlight"><pre><code>{html}</code></pre></div>\n'
 
 
+FINDING_CELL = re.compile(r'<tr>\s*<td>(?:<a [^>]*></a>)?(MG\d{4})</td>')
 PARSER = MarkdownIt("commonmark").enable(["table", "strikethrough"])
 PARSER.add_render_rule("fence", render_fence)
 
@@ -60,6 +61,11 @@ def blocks(tokens: list[Token]) -> Iterator[list[Token]]:
             start = end
 
 
+def index_finding_codes(html: str) -> str:
+    """Makes a heading of each finding code that begins a table row. Search ranks headings first, so a code finds its remedy."""
+    return FINDING_CELL.sub(lambda cell: f'<tr><td><h6 id="{cell[1].lower()}">{cell[1]}</h6></td>', html)
+
+
 class RenderBlocks(Preprocessor):
     def run(self, lines: list[str]) -> list[str]:
         result = []
@@ -73,7 +79,7 @@ class RenderBlocks(Preprocessor):
         return result
 
     def stash(self, tokens: list[Token]) -> str:
-        return self.md.htmlStash.store(PARSER.renderer.render(tokens, PARSER.options, {}))
+        return self.md.htmlStash.store(index_finding_codes(PARSER.renderer.render(tokens, PARSER.options, {})))
 
 
 class GitHubMarkdown(Extension):

@@ -44,6 +44,9 @@ jobs:
       with: {persist-credentials: false}
     - uses: actions/setup-go@v5
       with: {go-version: "1.26", cache: false}
+    # For the manual's site.
+    - uses: actions/setup-node@v4
+      with: {node-version: 20}
     - name: Check that the tag names the version
       run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
     - env:
@@ -51,7 +54,7 @@ jobs:
       run: |
         git config --global --add safe.directory "$PWD"
         apt-get update && apt-get upgrade --yes
-        apt-get install --yes --no-install-recommends nginx nghttp2-client wrk openssl iproute2 nftables
+        apt-get install --yes --no-install-recommends nginx nghttp2-client wrk openssl iproute2 nftables python3-venv
         rustup component add llvm-tools
         .ci/release target/folder --registry "$REGISTRY"
     - uses: actions/attest-build-provenance@v2
