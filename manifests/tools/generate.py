@@ -1,4 +1,4 @@
-"""Generates the chart's values schema, and the copies of the CRDs, alerts, dashboards and Cargo's version.
+"""Generates the chart's values schema and reference page, and the copies of the CRDs, alerts, dashboards and Cargo's version.
 
 `.ci/chart --update` runs it.
 """
@@ -9,9 +9,10 @@ import re
 import textwrap
 import tomllib
 
+import values_reference
 import values_schema
 from dashboards import DASHBOARDS
-from sources import ALERTS, CHART, MANIFESTS
+from sources import ALERTS, CHART, MANIFESTS, VALUES_REFERENCE
 
 VERSION = tomllib.loads((MANIFESTS.parent / "Cargo.toml").read_text())["workspace"]["package"]["version"]
 # Files, and what precedes the version in them.
@@ -61,8 +62,10 @@ def versioned_files() -> dict[pathlib.Path, str]:
 def generated() -> dict[pathlib.Path, str]:
     """The generated files and their contents."""
     header = "# Copied from manifests/base by `.ci/chart --update`. Do not edit.\n"
+    versioned = versioned_files()
     return {
-        **versioned_files(),
+        **versioned,
+        VALUES_REFERENCE: values_reference.page(versioned[CHART / "values.yaml"]),
         CHART / "files/crd-parameters.yaml": header + (MANIFESTS / "base/crds.yaml").read_text(),
         CHART / "files/crd-authorization.yaml": header + (MANIFESTS / "base/crd-authorization.yaml").read_text(),
         CHART / "files/crd-route-policy.yaml": header + (MANIFESTS / "base/crd-route-policy.yaml").read_text(),

@@ -3,6 +3,7 @@
 import json
 import os
 import pathlib
+import re
 import subprocess
 import tempfile
 from typing import Any
@@ -33,6 +34,13 @@ def parse(result: subprocess.CompletedProcess[str]) -> Objects:
         raise AssertionError(result.stderr)
     documents = filter(None, yaml.load_all(result.stdout, getattr(yaml, "CSafeLoader", yaml.SafeLoader)))
     return {f"{one['kind']}/{one['metadata']['name']}": one for one in documents}
+
+
+def warnings(result: subprocess.CompletedProcess[str]) -> list[str]:
+    """What the chart says about values that it accepts, but that do not do what they say."""
+    if result.returncode:
+        raise AssertionError(result.stderr)
+    return re.findall(r"(?m)^# Warning: (.*)", result.stdout)
 
 
 def chart(*arguments: str, **options: Any) -> Objects:

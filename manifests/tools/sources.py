@@ -9,6 +9,7 @@ MANIFESTS = pathlib.Path(__file__).resolve().parent.parent
 CHART = MANIFESTS / "chart"
 ALERTS = MANIFESTS / "monitoring/alerts.yaml"
 REFERENCE = MANIFESTS.parent / "docs/reference/configuration.md"
+VALUES_REFERENCE = MANIFESTS.parent / "docs/reference/chart-values.md"
 
 
 def alert_rules() -> dict[str, Any]:

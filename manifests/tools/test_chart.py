@@ -9,6 +9,7 @@ import sys
 import unittest
 from typing import Any
 
+import values_reference
 import yaml
 from generate import VERSION, generated
 from rendering import GATEWAY, GATEWAY_API, HELPER, HOOK, RECONCILER, Objects, chart, config, helm, kustomize, merged, pod
@@ -83,6 +84,12 @@ class SameObjects(unittest.TestCase):
     def test_generated_files_are_current(self) -> None:
         for file, contents in generated().items():
             self.assertTrue(file.read_text() == contents, f"{file} is out of date: run .ci/chart --update")
+
+    def test_the_reference_needs_a_description_of_every_value(self) -> None:
+        values = (CHART / "values.yaml").read_text()
+        for removed, error in (("  # The number of reconcilers.\n", "no comment above reconciler.replicas"), ("  replicas: 2\n", "lacks reconciler.replicas")):
+            with self.assertRaisesRegex(ValueError, error):
+                values_reference.page(values.replace(removed, ""))
 
 
 class Upgrades(unittest.TestCase):

@@ -9,7 +9,7 @@ import unittest
 
 import yaml
 from fake_api import FakeApi
-from rendering import GATEWAY, HELPER, KUSTOMIZE, chart, helm, parse, pod
+from rendering import GATEWAY, HELPER, KUSTOMIZE, chart, helm, parse, pod, warnings
 from sources import CHART
 
 RELEASED_VALUES = pathlib.Path(__file__).parent / "testdata/values-0.2.0.yaml"
@@ -23,14 +23,31 @@ class WithFolder(unittest.TestCase):
 
 
 class Templates(WithFolder):
-    def test_as_a_dependency(self) -> None:
+    def make_parent(self) -> None:
         shutil.copytree(CHART, self.folder / "charts/meshgate")
         dependency = {"name": "meshgate", "version": "*", "condition": "meshgate.enabled"}
         parent = {"apiVersion": "v2", "name": "platform", "version": "9.0.0", "appVersion": "9", "dependencies": [dependency]}
         (self.folder / "Chart.yaml").write_text(json.dumps(parent))
+
+    def test_as_a_dependency(self) -> None:
+        self.make_parent()
         own = {"enabled": True, "ambient": {"enabled": True}, "alerts": {"enabled": True}, "parameters": {"accessLog": False}}
         self.assertEqual(chart(folder=self.folder, values={"global": {"team": "a"}, "meshgate": own}), chart(values=own))
         self.assertEqual(chart("--set=meshgate.enabled=false", "--include-crds", folder=self.folder), {})
+
+    def test_the_globals_of_a_parent_apply_and_those_of_other_charts_do_no_harm(self) -> None:
+        self.make_parent()
+        shared = {"imageRegistry": "mirror.example", "imagePullSecrets": [{"name": "pull"}]}
+        result = helm(folder=self.folder, values={"global": shared | {"storageClass": "fast", "image": {"tag": 1}}})
+        self.assertEqual(parse(result), chart(values={"image": {"registry": "mirror.example", "pullSecrets": ["pull"]}}))
+        self.assertEqual(warnings(result), [])
+        result = helm(folder=self.folder, values={"global": {"imageRegistry": ["a"], "imagePullSecrets": [None, ["a"], {"name": {}}]}})
+        self.assertEqual(parse(result), chart())
+        self.assertEqual([one.split()[0] for one in warnings(result)], ["global.imageRegistry", "global.imagePullSecrets"])
+        # Helm itself drops a map that would replace the default, and says so.
+        result = helm(folder=self.folder, values={"global": {"imageRegistry": {"url": "a"}}})
+        self.assertEqual(parse(result), chart())
+        self.assertIn("imageRegistry", result.stderr + "".join(warnings(result)))
 
     def test_kustomize_accepts_the_output_with_crds(self) -> None:
         output = helm("--include-crds", "--set=ambient.enabled=true,parameters.accessLog=false")
@@ -82,6 +99,18 @@ class Releases(WithFolder):
         result = self.run_helm("rollback", "blue", "1")
         self.assertEqual(result.returncode, 0, result.stderr)
         self.assertEqual(self.api.objects[PARAMETERS]["spec"], {"timeouts": {"idle": "1s"}})
+
+    def test_hooks_that_need_a_cluster_get_the_common_values_and_the_notes_warn(self) -> None:
+        values = "--set=commonAnnotations.team=a,global.imageRegistry=mirror.example,global.imagePullSecrets={pull},enabled=false"
+        hooks = {}
+        for idle in ("1s", "2s"):
+            self.assertIn("Warning: enabled is false", self.release(values, f"--set=parameters.timeouts.idle={idle}"))
+            hooks |= parse(self.run_helm("get", "hooks", "blue"))
+        self.assertIn(PARAMETERS, hooks)
+        self.assertEqual({one["metadata"]["annotations"].get("team") for one in hooks.values()}, {"a"})
+        spec = pod(hooks, "Job/meshgate-apply-values")
+        self.assertEqual(spec["imagePullSecrets"], [{"name": "pull"}])
+        self.assertRegex(spec["containers"][0]["image"], "^mirror.example/meshgate:")
 
     def test_a_job_checks_an_adoption_only_if_it_changes_the_parameters(self) -> None:
         self.release("--set=parameters.timeouts.idle=1s")

@@ -25,13 +25,18 @@ SECONDS: Schema = {"type": "integer", "minimum": 0, "maximum": 604800}
 OBJECT: Schema = {"type": "object"}
 OPTIONAL_NAME: Schema = {"type": "string", "maxLength": 253, "pattern": r"^([a-z0-9]([-a-z0-9.]*[a-z0-9])?)?$"}
 OPTIONAL_NAMESPACE: Schema = {"type": "string", "maxLength": 63, "pattern": "^([a-z0-9]([-a-z0-9]*[a-z0-9])?)?$"}
-LABELS: Schema = {
-    "type": "object",
+ANNOTATIONS: Schema = {
+    **STRINGS,
     "propertyNames": {"pattern": r"^([a-z0-9]([-a-z0-9.]*[a-z0-9])?/)?[A-Za-z0-9]([-.\w]{0,61}[A-Za-z0-9])?$"},
+}
+LABELS: Schema = {
+    **ANNOTATIONS,
     "additionalProperties": {"type": "string", "pattern": r"^([A-Za-z0-9]([-.\w]{0,61}[A-Za-z0-9])?)?$"},
 }
 # A number or a percentage of pods. templates/checks/rollout.yaml has the bounds.
 PODS: Schema = {"type": ["integer", "string"], "pattern": "^(100|[1-9]?[0-9])%$"}
+OPTIONAL_PODS: Schema = PODS | {"type": ["integer", "string", "null"], "minimum": 0}
+HISTORY_LIMIT: Schema = {"type": ["integer", "null"], "minimum": 0, "maximum": 2**31 - 1}
 _OCTET = r"(25[0-5]|2[0-4][0-9]|1[0-9][0-9]|[1-9]?[0-9])"
 _IPV4 = rf"{_OCTET}(\.{_OCTET}){{3}}"
 _GROUP = "[0-9a-fA-F]{1,4}"
@@ -113,6 +118,11 @@ def one_of(*values: str | bool) -> Schema:
 
 def shared(name: str) -> Schema:
     return {"$ref": f"#/definitions/{name}"}
+
+
+def resolved(schema: Schema, root: Schema) -> Schema:
+    """The definition that `schema` refers to, or else `schema` itself."""
+    return root["definitions"][schema["$ref"].rpartition("/")[2]] if "$ref" in schema else schema
 
 
 # The types that the reference names.
@@ -219,7 +229,15 @@ def pod() -> Schema:
         "subPathExpr": STRING,
         "mountPropagation": one_of("None", "HostToContainer"),
     }
+    container = {"type": "object", "required": ["name", "image"], "properties": {"name": NAME, "image": WORD}}
+    source = fields({"name": NAME, "optional": BOOLEAN}, "name")
+    option = fields({"name": WORD, "value": STRING}, "name")
+    dns = {"nameservers": array(shared("address"), maxItems=3), "searches": array(WORD), "options": array(option)}
     return {
+        "labels": LABELS,
+        "annotations": ANNOTATIONS,
+        "serviceAccount": fields({"annotations": ANNOTATIONS}),
+        "revisionHistoryLimit": HISTORY_LIMIT,
         "resources": fields({"requests": quantities, "limits": quantities}),
         "nodeSelector": STRINGS,
         "nodeRequirements": array(fields({"key": WORD, "operator": operator, "values": array(STRING)}, "key", "operator")),
@@ -227,11 +245,16 @@ def pod() -> Schema:
         "podAnnotations": STRINGS,
         "podLabels": LABELS,
         "env": array(fields({"name": WORD, "value": STRING, "valueFrom": {"type": "object"}}, "name")),
+        "envFrom": array(fields({"prefix": WORD, "configMapRef": source, "secretRef": source})),
         "config": shared("config"),
         "updateStrategy": fields({"type": STRING, "rollingUpdate": fields({"maxSurge": PODS, "maxUnavailable": PODS})}),
         "minReadySeconds": SECONDS,
         "priorityClassName": OPTIONAL_NAME,
-        "dnsPolicy": one_of("", "ClusterFirst", "ClusterFirstWithHostNet", "Default"),
+        "dnsPolicy": one_of("", "None", "ClusterFirst", "ClusterFirstWithHostNet", "Default"),
+        "dnsConfig": fields(dns),
+        "hostAliases": array(every(ip=shared("address"), hostnames=array(NAME))),
+        "extraContainers": array(container),
+        "extraInitContainers": array(container),
         "extraVolumes": array({"type": "object", "required": ["name"], "properties": {"name": NAME}}),
         "extraVolumeMounts": array(fields(mount, "name", "mountPath")),
     }
@@ -248,6 +271,7 @@ def reconciler() -> Schema:
         "drainLeadSeconds": SECONDS,
         # Kubernetes wants it below the Deployment's progress deadline.
         "minReadySeconds": integer(0, 599),
+        "podDisruptionBudget": fields({"enabled": BOOLEAN, "minAvailable": OPTIONAL_PODS, "maxUnavailable": OPTIONAL_PODS}),
         "affinity": fields({"nodeAffinity": OBJECT, "podAffinity": OBJECT, "podAntiAffinity": OBJECT}),
         "topologySpreadConstraints": array({"type": "object", "required": ["maxSkew", "topologyKey", "whenUnsatisfiable"]}),
     }
@@ -285,7 +309,9 @@ def ambient() -> Schema:
 def monitoring() -> Schema:
     alerts = {
         "enabled": BOOLEAN,
+        "namespace": OPTIONAL_NAMESPACE,
         "labels": STRINGS,
+        "annotations": ANNOTATIONS,
         "alertLabels": {**STRINGS, "propertyNames": {"pattern": "^[a-zA-Z_][a-zA-Z0-9_]*$"}},
         "disabled": array(one_of(*alert_rules())),
         "runbookBaseUrl": {"type": "string", "pattern": r"^(https?://[^\s#?{}]+)?$"},
@@ -299,12 +325,13 @@ def values() -> Schema:
     spec = crd["spec"]["versions"][0]["schema"]["openAPIV3Schema"]["properties"]["spec"]
     switch, parameters = every(enabled=BOOLEAN), shared("parameters")
     image = {
+        "registry": {"type": "string", "pattern": r"^([-\w.:\[\]]+(/[-\w.]+)*/?)?$"},
         "repository": WORD,
         # `--set image.tag=2` gives a number.
         "tag": {"type": ["string", "integer"], "pattern": r"^\w[-.\w]{0,127}$"},
         "digest": {"type": "string", "pattern": "^(sha256:[0-9a-f]{64})?$"},
         "pullPolicy": one_of("", "Always", "IfNotPresent", "Never"),
-        "pullSecrets": array(NAME),
+        "pullSecrets": array(NAME | every(name=NAME) | {"type": ["string", "object"]}),
         "architectures": array(one_of("amd64", "arm64"), minItems=1),
     }
     interval = {"type": "string", "pattern": "^([0-9]+(ms|s|m|h))+$"}
@@ -317,7 +344,17 @@ def values() -> Schema:
         "targetLabel": WORD,
         "replacement": STRING,
     }
-    monitor = {"enabled": BOOLEAN, "interval": interval, "labels": STRINGS, "metricRelabelings": array(fields(relabeling))}
+    monitor = {
+        "enabled": BOOLEAN,
+        "namespace": OPTIONAL_NAMESPACE,
+        "labels": STRINGS,
+        "annotations": ANNOTATIONS,
+        "interval": interval,
+        "scrapeTimeout": {"type": "string", "pattern": "^([0-9]+(ms|s|m|h))*$"},
+        "honorLabels": BOOLEAN,
+        "relabelings": array(fields(relabeling)),
+        "metricRelabelings": array(fields(relabeling)),
+    }
     required = {
         "image": fields(image, "repository", "tag", "architectures"),
         "gateway": gateway(),
@@ -337,11 +374,15 @@ def values() -> Schema:
     extra_class = {"name": NAME | {"maxLength": 234}, "parameters": parameters}
     optional = {
         "enabled": BOOLEAN,
-        # Helm passes it to every subchart.
-        "global": OBJECT,
+        # Helm passes it to every subchart, so other charts decide its keys and their forms. templates/_image.tpl checks these two.
+        "global": OBJECT | {"properties": {"imageRegistry": {}, "imagePullSecrets": {}}},
         "namespaceOverride": OPTIONAL_NAMESPACE,
         "watchNamespaces": array(OPTIONAL_NAMESPACE | {"minLength": 1}),
         "commonLabels": LABELS,
+        "commonAnnotations": ANNOTATIONS,
+        "serviceAccount": fields({"annotations": ANNOTATIONS}),
+        "revisionHistoryLimit": HISTORY_LIMIT,
+        "extraObjects": {"type": ["array", "object"]},
         # Peers may lack the capability for lower ports.
         "ports": fields(dict.fromkeys(configuration("ports")["properties"], integer(1024, 65535))),
         "http3": switch,
@@ -369,8 +410,7 @@ def address_forms() -> list[dict[str, Any]]:
     root = values()
 
     def keys(schema: Schema, form: str, path: str) -> Iterator[str]:
-        if "$ref" in schema:
-            schema = schema | root["definitions"][schema["$ref"].rpartition("/")[2]]
+        schema = resolved(schema, root)
         if schema.get("description") == form:
             yield path
         for name, child in schema.get("properties", {}).items():

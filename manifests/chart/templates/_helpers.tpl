@@ -1,5 +1,5 @@
 {{/*
-Names and labels.
+Names, labels and annotations.
 
 `helm upgrade --reuse-values` takes its defaults from the previous chart. So every template has to repeat the default of
 a value that release 0.2.0 lacks.
@@ -25,21 +25,54 @@ a value that release 0.2.0 lacks.
 {{- toYaml $labels }}
 {{- end }}
 
+{{/* A map of annotations. Takes the root context, and optionally the chart's annotations (`own`) and the user's (`extra`). */}}
+{{- define "meshgate.annotationMap" -}}
+{{- $annotations := dict }}
+{{- range list .root.Values.commonAnnotations .extra .own }}
+{{- range $key, $value := . }}
+{{- $_ := set $annotations $key $value }}
+{{- end }}
+{{- end }}
+{{- toYaml $annotations }}
+{{- end }}
+
+{{/*
+The labels and annotations of an object or a pod. Takes the root context. Optionally takes the chart's `labels` and
+`annotations`, and a map with the user's `labels` and `annotations` (`values`).
+*/}}
+{{- define "meshgate.labelsAndAnnotations" -}}
+labels: {{- include "meshgate.labelMap" (dict "root" .root "own" .labels "extra" (.values).labels) | nindent 2 }}
+{{- with include "meshgate.annotationMap" (dict "root" .root "own" .annotations "extra" (.values).annotations) | fromYaml }}
+annotations: {{- toYaml . | nindent 2 }}
+{{- end }}
+{{- end }}
+
 {{/* The metadata of a cluster-wide object, below its name. */}}
-{{- define "meshgate.labels" -}}
-labels: {{- include "meshgate.labelMap" (dict "root" .) | nindent 2 }}
+{{- define "meshgate.clusterMetadata" -}}
+{{ include "meshgate.labelsAndAnnotations" (dict "root" .) }}
 {{- end }}
 
-{{/* The metadata of a namespaced object, below its name. */}}
+{{/* The metadata of an object in meshgate's namespace, below its name. */}}
 {{- define "meshgate.metadata" -}}
-namespace: {{ include "meshgate.namespace" . | quote }}
-{{ include "meshgate.labels" . }}
+{{ include "meshgate.ownMetadata" (dict "root" .) }}
 {{- end }}
 
-{{/* The same for a workload or a Service. Takes the root context and the component's name. */}}
+{{/* Like meshgate.metadata, with the arguments of meshgate.labelsAndAnnotations. The `values` may name a `namespace`. */}}
+{{- define "meshgate.ownMetadata" -}}
+namespace: {{ (.values).namespace | default (include "meshgate.namespace" .root) | quote }}
+{{ include "meshgate.labelsAndAnnotations" . }}
+{{- end }}
+
+{{/* The metadata of a workload or a Service. Takes the component's `name`, and the arguments of meshgate.ownMetadata. */}}
 {{- define "meshgate.componentMetadata" -}}
-namespace: {{ include "meshgate.namespace" .root | quote }}
-labels: {{- include "meshgate.labelMap" (dict "root" .root "own" (dict "app.kubernetes.io/name" .name)) | nindent 2 }}
+{{ include "meshgate.ownMetadata" (set . "labels" (dict "app.kubernetes.io/name" .name)) }}
+{{- end }}
+
+{{/* The metadata of a service account. Takes the root context. Optionally takes its workload's `values`, and the chart's `annotations`. */}}
+{{- define "meshgate.accountMetadata" -}}
+{{- $annotations := deepCopy ((.root.Values.serviceAccount).annotations | default dict) }}
+{{- $annotations = mergeOverwrite $annotations (((.values).serviceAccount).annotations | default dict) -}}
+{{ include "meshgate.ownMetadata" (dict "root" .root "annotations" .annotations "values" (dict "annotations" $annotations)) }}
 {{- end }}
 
 {{/* Not empty if the chart creates roles and their bindings. */}}

@@ -3,11 +3,10 @@
 {{/* The metadata of one of a Job's objects. Takes the arguments of meshgate.hookJob (`job`), and the object's `kind`. */}}
 {{- define "meshgate.hookMetadata" -}}
 name: meshgate-{{ first .job.args }}
-{{ include (ternary "meshgate.labels" "meshgate.metadata" (eq .kind "ClusterRole")) .job.root }}
-annotations:
-  helm.sh/hook: {{ .job.events }}
-  helm.sh/hook-weight: {{ ternary 1 0 (eq .kind "Job") | quote }}
-  helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+{{- $hook := dict "helm.sh/hook" .job.events "helm.sh/hook-weight" (ternary "1" "0" (eq .kind "Job")) }}
+{{- $_ := set $hook "helm.sh/hook-delete-policy" "before-hook-creation,hook-succeeded" }}
+{{- $templates := dict "ClusterRole" "meshgate.labelsAndAnnotations" "ServiceAccount" "meshgate.accountMetadata" }}
+{{ include (get $templates .kind | default "meshgate.ownMetadata") (dict "root" .job.root "annotations" $hook) }}
 {{- end }}
 
 {{/*
@@ -60,6 +59,9 @@ spec:
       {{- $own := dict "app.kubernetes.io/name" $name "meshgate.dev/mesh" "off" }}
       {{- $labels := include "meshgate.labelMap" (dict "root" .root "own" $own "extra" .root.Values.reconciler.podLabels) | fromYaml }}
       labels: {{- omit $labels "app.kubernetes.io/part-of" | toYaml | nindent 8 }}
+      {{- with .root.Values.commonAnnotations }}
+      annotations: {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       serviceAccountName: {{ .account | default $name }}
       restartPolicy: Never

@@ -1,30 +1,22 @@
 {{/* Parts that several pods share. */}}
 
-{{/* The image fields of a container. */}}
-{{- define "meshgate.image" -}}
-{{- with .Values.image -}}
-{{- /* toJson, because a number from a values file would otherwise be printed with an exponent. */ -}}
-{{- $tag := toJson .tag | trimAll "\"" -}}
-image: {{ ternary (printf "%s:%s" .repository $tag) (printf "%s@%s" .repository .digest) (empty .digest) | quote }}
-{{- with .pullPolicy }}
-imagePullPolicy: {{ . }}
-{{- end }}
-{{- end }}
-{{- end }}
-
 {{/* The metadata of a pod. Takes the root context, its name, its section of the values, and optionally more labels. */}}
 {{- define "meshgate.podMetadata" -}}
-{{- $own := merge (dict "app.kubernetes.io/name" .name) (.labels | default dict) -}}
-labels: {{- include "meshgate.labelMap" (dict "root" .root "own" $own "extra" .values.podLabels) | nindent 2 }}
-{{- $annotations := deepCopy (.values.podAnnotations | default dict) }}
+{{- $labels := merge (dict "app.kubernetes.io/name" .name) (.labels | default dict) }}
+{{- $annotations := dict }}
 {{- /* meshctl forwards to this port. A gateway cannot declare it, because it would become a host port. */}}
 {{- $admin := int (include "meshgate.ports" .root | fromYaml).admin }}
 {{- if and (ne .name "meshgate-helper") (ne $admin (int (include "meshgate.defaultPorts" .root | fromYaml).admin)) }}
 {{- $_ := set $annotations "meshgate.dev/admin-port" (toString $admin) }}
 {{- end }}
-{{- with $annotations }}
-annotations: {{- toYaml . | nindent 2 }}
+{{- $values := dict "labels" .values.podLabels "annotations" .values.podAnnotations -}}
+{{ include "meshgate.labelsAndAnnotations" (dict "root" .root "labels" $labels "annotations" $annotations "values" $values) }}
 {{- end }}
+
+{{/* A workload's `revisionHistoryLimit`, or nothing. Takes the root context and its section of the values. Zero is a limit. */}}
+{{- define "meshgate.historyLimit" -}}
+{{- $limit := ternary .root.Values.revisionHistoryLimit .values.revisionHistoryLimit (kindIs "invalid" .values.revisionHistoryLimit) }}
+{{- if not (kindIs "invalid" $limit) }}{{ int $limit }}{{ end }}
 {{- end }}
 
 {{/* The priority class of each workload. An empty name stands for none. */}}
@@ -61,7 +53,7 @@ affinity: {{- toYaml $affinity | nindent 2 }}
 {{- with get (include "meshgate.priorityClasses" .root | fromYaml) (.workload | default "") }}
 priorityClassName: {{ quote . }}
 {{- end }}
-{{- with $image.pullSecrets }}
+{{- with include "meshgate.pullSecrets" .root | fromJsonArray }}
 imagePullSecrets:
 {{- range . }}
 - name: {{ quote . }}

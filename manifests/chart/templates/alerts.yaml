@@ -20,8 +20,7 @@ apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
 metadata:
   name: meshgate
-  namespace: {{ include "meshgate.namespace" . | quote }}
-  labels: {{- include "meshgate.labelMap" (dict "root" . "extra" $alerts.labels) | nindent 4 }}
+  {{- include "meshgate.ownMetadata" (dict "root" . "values" $alerts) | nindent 2 }}
 spec:
   groups: {{- toYaml $groups | nindent 2 }}
 {{- end }}

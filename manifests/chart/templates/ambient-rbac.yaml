@@ -4,7 +4,7 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: meshgate-helper
-  {{- include "meshgate.metadata" . | nindent 2 }}
+  {{- include "meshgate.accountMetadata" (dict "root" . "values" .Values.ambient.helper) | nindent 2 }}
 {{- if include "meshgate.createsRoles" . }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -36,7 +36,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: meshgate-helper
-  {{- include "meshgate.labels" . | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" . | nindent 2 }}
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -46,7 +46,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: meshgate-helper
-  {{- include "meshgate.labels" . | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" . | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -60,7 +60,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: meshgate-reconciler-ambient
-  {{- include "meshgate.labels" . | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" . | nindent 2 }}
 rules:
 - apiGroups: [cilium.io]
   resources: [ciliumclusterwidenetworkpolicies, ciliumnetworkpolicies]
@@ -98,7 +98,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: meshgate-reconciler-ambient
-  {{- include "meshgate.labels" . | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" . | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole

@@ -8,23 +8,22 @@ apiVersion: gateway.networking.k8s.io/v1
 kind: GatewayClass
 metadata:
   name: {{ .values.name | quote }}
-  {{- include "meshgate.labels" $ | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" $ | nindent 2 }}
 spec: {{- include "meshgate.gatewayClassSpec" (dict "root" $ "class" .) | nindent 2 }}
 {{- else }}
 apiVersion: networking.k8s.io/v1
 kind: IngressClass
 metadata:
   name: {{ .values.name | quote }}
-  labels: {{- include "meshgate.labelMap" (dict "root" $ "own" (dict "meshgate.dev/policy-namespace" $namespace)) | nindent 4 }}
-  {{- if or .values.default $keeps }}
-  annotations:
-    {{- if .values.default }}
-    ingressclass.kubernetes.io/is-default-class: "true"
-    {{- end }}
-    {{- if $keeps }}
-    helm.sh/resource-policy: keep
-    {{- end }}
+  {{- $annotations := dict }}
+  {{- if .values.default }}
+  {{- $_ := set $annotations "ingressclass.kubernetes.io/is-default-class" "true" }}
   {{- end }}
+  {{- if $keeps }}
+  {{- $_ := set $annotations "helm.sh/resource-policy" "keep" }}
+  {{- end }}
+  {{- $labels := dict "meshgate.dev/policy-namespace" $namespace }}
+  {{- include "meshgate.labelsAndAnnotations" (dict "root" $ "labels" $labels "annotations" $annotations) | nindent 2 }}
 spec:
   controller: meshgate.dev/ingress-controller
   {{- if .spec }}

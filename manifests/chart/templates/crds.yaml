@@ -9,7 +9,7 @@
 {{- $crd := $.Files.Get . | fromYaml }}
 {{- $_ := set $crd.metadata "labels" (include "meshgate.labelMap" (dict "root" $) | fromYaml) }}
 {{- /* Deleting a CRD would delete every object of its kind. */}}
-{{- $_ = set $crd.metadata "annotations" (dict "helm.sh/resource-policy" "keep") }}
+{{- $_ = set $crd.metadata "annotations" (include "meshgate.annotationMap" (dict "root" $ "own" (dict "helm.sh/resource-policy" "keep")) | fromYaml) }}
 ---
 {{ toYaml $crd }}
 {{- end }}

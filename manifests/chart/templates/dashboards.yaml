@@ -6,12 +6,8 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: meshgate-dashboard-{{ base $path | trimPrefix "meshgate-" | trimSuffix ".json" }}
-  namespace: {{ $dashboards.namespace | default (include "meshgate.namespace" $) | quote }}
-  {{- $extra := merge dict ($dashboards.labels | default dict) (dict "grafana_dashboard" "1") }}
-  labels: {{- include "meshgate.labelMap" (dict "root" $ "extra" $extra) | nindent 4 }}
-  {{- with $dashboards.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
+  {{- $values := merge (deepCopy $dashboards) (dict "labels" (dict "grafana_dashboard" "1")) }}
+  {{- include "meshgate.ownMetadata" (dict "root" $ "values" $values) | nindent 2 }}
 data:
   {{ base $path }}: | {{- $.Files.Get $path | trim | nindent 4 }}
 {{- end }}

@@ -6,7 +6,7 @@ apiVersion: flowcontrol.apiserver.k8s.io/v1
 kind: FlowSchema
 metadata:
   name: meshgate-leader-election
-  {{- include "meshgate.labels" . | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" . | nindent 2 }}
 spec:
   priorityLevelConfiguration:
     name: leader-election

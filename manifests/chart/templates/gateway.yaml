@@ -13,7 +13,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: meshgate-gateway
-  {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-gateway") | nindent 2 }}
+  {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-gateway" "values" .Values.gateway) | nindent 2 }}
 spec:
   selector:
     matchLabels:
@@ -23,6 +23,9 @@ spec:
   {{- with .Values.gateway.minReadySeconds }}
   minReadySeconds: {{ int . }}
   {{- end }}
+  {{- with include "meshgate.historyLimit" (dict "root" . "values" .Values.gateway) }}
+  revisionHistoryLimit: {{ . }}
+  {{- end }}
   template:
     metadata:
       {{- include "meshgate.podMetadata" (dict "root" . "name" "meshgate-gateway" "values" .Values.gateway) | nindent 6 }}
@@ -31,6 +34,12 @@ spec:
       automountServiceAccountToken: false
       hostNetwork: true
       dnsPolicy: {{ .Values.gateway.dnsPolicy | default "ClusterFirstWithHostNet" }}
+      {{- with .Values.gateway.dnsConfig }}
+      dnsConfig: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.gateway.hostAliases }}
+      hostAliases: {{- toYaml . | nindent 6 }}
+      {{- end }}
       {{- include "meshgate.gatewayPlacement" (dict "root" . "workload" "gateway") | nindent 6 }}
       terminationGracePeriodSeconds: {{ add .Values.gateway.drainLeadSeconds .Values.gateway.drainSeconds 10 }}
       {{- if .Values.selinux.enabled }}
@@ -75,10 +84,16 @@ spec:
         volumeMounts:
         - {name: run, mountPath: /run/meshgate}
         - {name: state, mountPath: /var/lib/meshgate}
+      {{- with .Values.gateway.extraInitContainers }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
       containers:
       - name: meshgate
         {{- include "meshgate.image" . | nindent 8 }}
         args: [run, --config=/etc/meshgate/config/gateway.yaml]
+        {{- with .Values.gateway.envFrom }}
+        envFrom: {{- toYaml . | nindent 8 }}
+        {{- end }}
         env:
         {{- if .Values.ambient.enabled }}
         - {name: MESHGATE_AMBIENT, value: "true"}
@@ -133,6 +148,9 @@ spec:
         {{- with .Values.gateway.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+      {{- with .Values.gateway.extraContainers }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
       volumes:
       {{- if .Values.ambient.enabled }}
       - name: ambient

@@ -5,7 +5,7 @@ apiVersion: apps/v1
 kind: DaemonSet
 metadata:
   name: meshgate-helper
-  {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-helper") | nindent 2 }}
+  {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-helper" "values" $ambient.helper) | nindent 2 }}
 spec:
   selector:
     matchLabels:
@@ -14,6 +14,9 @@ spec:
     rollingUpdate: {{- include "meshgate.surge" $ambient.helper | nindent 6 }}
   {{- with $ambient.helper.minReadySeconds }}
   minReadySeconds: {{ int . }}
+  {{- end }}
+  {{- with include "meshgate.historyLimit" (dict "root" . "values" $ambient.helper) }}
+  revisionHistoryLimit: {{ . }}
   {{- end }}
   template:
     metadata:
@@ -24,7 +27,16 @@ spec:
       {{- with $ambient.helper.dnsPolicy }}
       dnsPolicy: {{ . }}
       {{- end }}
+      {{- with $ambient.helper.dnsConfig }}
+      dnsConfig: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with $ambient.helper.hostAliases }}
+      hostAliases: {{- toYaml . | nindent 6 }}
+      {{- end }}
       {{- include "meshgate.gatewayPlacement" (dict "root" . "workload" "helper") | nindent 6 }}
+      {{- with $ambient.helper.extraInitContainers }}
+      initContainers: {{- toYaml . | nindent 6 }}
+      {{- end }}
       containers:
       - name: helper
         {{- include "meshgate.image" . | nindent 8 }}
@@ -38,6 +50,9 @@ spec:
         {{- if $ambient.cni.enabled }}
         - --cni-conf-dir=/etc/cni/net.d
         - --cni-bin-dir=/opt/cni/bin
+        {{- end }}
+        {{- with $ambient.helper.envFrom }}
+        envFrom: {{- toYaml . | nindent 8 }}
         {{- end }}
         env:
         - name: POD_NAMESPACE
@@ -76,6 +91,9 @@ spec:
         {{- with $ambient.helper.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+      {{- with $ambient.helper.extraContainers }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
       volumes:
       - name: socket
         hostPath: {path: /run/meshgate-ambient, type: DirectoryOrCreate}

@@ -14,13 +14,11 @@ kind: GatewayParameters
 metadata:
   name: {{ .parametersName }}
   {{- if $isHook }}
-  namespace: {{ include "meshgate.namespace" $ | quote }}
-  labels: {{- include "meshgate.labelMap" (dict "root" $ "own" (dict "app.kubernetes.io/managed-by" "Helm")) | nindent 4 }}
-  annotations:
-    helm.sh/hook: post-install,post-upgrade,pre-rollback
-    helm.sh/resource-policy: keep
-    meta.helm.sh/release-name: {{ $.Release.Name | quote }}
-    meta.helm.sh/release-namespace: {{ $.Release.Namespace | quote }}
+  {{- $annotations := dict "helm.sh/hook" "post-install,post-upgrade,pre-rollback" "helm.sh/resource-policy" "keep" }}
+  {{- $_ := set $annotations "meta.helm.sh/release-name" $.Release.Name }}
+  {{- $_ = set $annotations "meta.helm.sh/release-namespace" $.Release.Namespace }}
+  {{- $labels := dict "app.kubernetes.io/managed-by" "Helm" }}
+  {{- include "meshgate.ownMetadata" (dict "root" $ "labels" $labels "annotations" $annotations) | nindent 2 }}
   {{- else }}
   {{- include "meshgate.metadata" $ | nindent 2 }}
   {{- end }}

@@ -9,14 +9,23 @@ apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
 metadata:
   name: meshgate
-  namespace: {{ include "meshgate.namespace" . | quote }}
-  labels: {{- include "meshgate.labelMap" (dict "root" . "extra" $monitor.labels) | nindent 4 }}
+  {{- include "meshgate.ownMetadata" (dict "root" . "values" $monitor) | nindent 2 }}
 spec:
+  {{- if $monitor.namespace }}
+  namespaceSelector:
+    matchNames: [{{ include "meshgate.namespace" . | quote }}]
+  {{- end }}
   selector:
     matchExpressions:
     - {key: app.kubernetes.io/name, operator: In, values: [meshgate-gateway, meshgate-reconciler]}
   podMetricsEndpoints:
   - interval: {{ $monitor.interval | default "15s" }}
+    {{- with $monitor.scrapeTimeout }}
+    scrapeTimeout: {{ . }}
+    {{- end }}
+    {{- if $monitor.honorLabels }}
+    honorLabels: true
+    {{- end }}
     relabelings:
     - sourceLabels: [__meta_kubernetes_pod_container_name, __meta_kubernetes_pod_container_port_name]
       regex: meshgate;(metrics)?
@@ -39,6 +48,9 @@ spec:
       regex: meshgate-gateway
       targetLabel: {{ . }}
       action: replace
+    {{- end }}
+    {{- with $monitor.relabelings }}
+    {{- toYaml . | nindent 4 }}
     {{- end }}
     {{- with $monitor.metricRelabelings }}
     metricRelabelings: {{- toYaml . | nindent 4 }}

@@ -3,14 +3,14 @@ apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: meshgate-gateway
-  {{- include "meshgate.metadata" . | nindent 2 }}
+  {{- include "meshgate.accountMetadata" (dict "root" . "values" .Values.gateway) | nindent 2 }}
 automountServiceAccountToken: false
 ---
 apiVersion: v1
 kind: ServiceAccount
 metadata:
   name: meshgate-reconciler
-  {{- include "meshgate.metadata" . | nindent 2 }}
+  {{- include "meshgate.accountMetadata" (dict "root" . "values" .Values.reconciler) | nindent 2 }}
 {{- if include "meshgate.createsRoles" . }}
 {{- $rules := include "meshgate.reconcilerRulesByScope" . | fromJson }}
 ---
@@ -18,14 +18,14 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: meshgate-reconciler
-  {{- include "meshgate.labels" . | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" . | nindent 2 }}
 rules: {{- toYaml $rules.cluster | nindent 0 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: meshgate-reconciler
-  {{- include "meshgate.labels" . | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" . | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole
@@ -91,7 +91,7 @@ kind: Role
 metadata:
   name: meshgate-reconciler-watch
   namespace: {{ quote . }}
-  {{- include "meshgate.labels" $ | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" $ | nindent 2 }}
 rules: {{- toYaml $rules.namespace | nindent 0 }}
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -99,7 +99,7 @@ kind: RoleBinding
 metadata:
   name: meshgate-reconciler-watch
   namespace: {{ quote . }}
-  {{- include "meshgate.labels" $ | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" $ | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: Role

@@ -1,5 +1,10 @@
 {{- /* manifests/base/reconciler.yaml gives the reasons for these fields. */}}
 {{- $ports := include "meshgate.ports" . | fromYaml }}
+{{- $annotations := dict }}
+{{- with include "meshgate.watchNamespaces" . | fromJsonArray }}
+{{- /* `meshctl doctor` checks the permissions in these namespaces. */}}
+{{- $_ := set $annotations "meshgate.dev/watch-namespaces" (join "," .) }}
+{{- end }}
 {{- $peers := dict "matchLabels" (dict "app.kubernetes.io/name" "meshgate-reconciler") }}
 {{- $apart := dict "weight" 100 "podAffinityTerm" (dict "topologyKey" "kubernetes.io/hostname" "labelSelector" $peers) }}
 {{- $affinity := dict "podAntiAffinity" (dict "preferredDuringSchedulingIgnoredDuringExecution" (list $apart)) -}}
@@ -7,12 +12,7 @@ apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: meshgate-reconciler
-  {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-reconciler") | nindent 2 }}
-  {{- with include "meshgate.watchNamespaces" . | fromJsonArray }}
-  annotations:
-    {{- /* `meshctl doctor` checks the permissions in these namespaces. */}}
-    meshgate.dev/watch-namespaces: {{ join "," . | quote }}
-  {{- end }}
+  {{- include "meshgate.componentMetadata" (dict "root" . "name" "meshgate-reconciler" "values" .Values.reconciler "annotations" $annotations) | nindent 2 }}
 spec:
   replicas: {{ int .Values.reconciler.replicas }}
   selector:
@@ -22,6 +22,9 @@ spec:
     rollingUpdate: {{- include "meshgate.reconcilerRollout" . | nindent 6 }}
   {{- with .Values.reconciler.minReadySeconds }}
   minReadySeconds: {{ int . }}
+  {{- end }}
+  {{- with include "meshgate.historyLimit" (dict "root" . "values" .Values.reconciler) }}
+  revisionHistoryLimit: {{ . }}
   {{- end }}
   template:
     metadata:
@@ -34,6 +37,12 @@ spec:
       {{- with .Values.reconciler.dnsPolicy }}
       dnsPolicy: {{ . }}
       {{- end }}
+      {{- with .Values.reconciler.dnsConfig }}
+      dnsConfig: {{- toYaml . | nindent 8 }}
+      {{- end }}
+      {{- with .Values.reconciler.hostAliases }}
+      hostAliases: {{- toYaml . | nindent 6 }}
+      {{- end }}
       {{- include "meshgate.placement" (dict "root" . "workload" "reconciler" "values" .Values.reconciler "affinity" $affinity) | nindent 6 }}
       {{- with .Values.reconciler.topologySpreadConstraints }}
       topologySpreadConstraints:
@@ -41,10 +50,16 @@ spec:
       - {{ toJson (ternary . (set (deepCopy .) "labelSelector" $peers) (hasKey . "labelSelector")) }}
       {{- end }}
       {{- end }}
+      {{- with .Values.reconciler.extraInitContainers }}
+      initContainers: {{- toYaml . | nindent 6 }}
+      {{- end }}
       containers:
       - name: meshgate
         {{- include "meshgate.image" . | nindent 8 }}
         args: [run, --config=/etc/meshgate/config/reconciler.yaml, --min-version=0.3.0]
+        {{- with .Values.reconciler.envFrom }}
+        envFrom: {{- toYaml . | nindent 8 }}
+        {{- end }}
         env:
         {{- if .Values.ambient.enabled }}
         - {name: MESHGATE_ENROLLMENT, value: "true"}
@@ -91,6 +106,9 @@ spec:
         {{- with .Values.reconciler.extraVolumeMounts }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
+      {{- with .Values.reconciler.extraContainers }}
+      {{- toYaml . | nindent 6 }}
+      {{- end }}
       volumes:
       - name: config
         projected:
@@ -106,6 +124,17 @@ spec:
       {{- with .Values.reconciler.extraVolumes }}
       {{- toYaml . | nindent 6 }}
       {{- end }}
+{{- $budget := .Values.reconciler.podDisruptionBudget | default dict }}
+{{- if dig "enabled" true $budget }}
+{{- $bounds := dict }}
+{{- range $key, $value := pick $budget "minAvailable" "maxUnavailable" }}
+{{- if not (kindIs "invalid" $value) }}
+{{- $_ := set $bounds $key $value }}
+{{- end }}
+{{- end }}
+{{- if gt (len $bounds) 1 }}
+{{- fail "reconciler.podDisruptionBudget has both minAvailable and maxUnavailable, but Kubernetes accepts only one" }}
+{{- end }}
 ---
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -113,7 +142,8 @@ metadata:
   name: meshgate-reconciler
   {{- include "meshgate.metadata" . | nindent 2 }}
 spec:
-  maxUnavailable: 1
+  {{- $bounds | default (dict "maxUnavailable" 1) | toYaml | nindent 2 }}
   selector:
     matchLabels:
       app.kubernetes.io/name: meshgate-reconciler
+{{- end }}

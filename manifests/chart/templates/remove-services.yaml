@@ -12,10 +12,8 @@ apiVersion: v1
 kind: ConfigMap
 metadata:
   name: meshgate-kept-services
-  {{- include "meshgate.metadata" $ | nindent 2 }}
-  annotations:
-    helm.sh/hook: {{ $hook }}
-    helm.sh/hook-delete-policy: {{ $deletion }}
+  {{- $annotations := dict "helm.sh/hook" $hook "helm.sh/hook-delete-policy" $deletion }}
+  {{- include "meshgate.ownMetadata" (dict "root" $ "annotations" $annotations) | nindent 2 }}
 data:
   services: {{ join "," $kept | quote }}
 ---

@@ -1,5 +1,6 @@
 {{- /* manifests/components/service-monitor gives the reasons for these fields. */}}
-{{- if .Values.serviceMonitor.enabled }}
+{{- $monitor := .Values.serviceMonitor }}
+{{- if $monitor.enabled }}
 {{- $ports := include "meshgate.ports" . | fromYaml }}
 apiVersion: v1
 kind: Service
@@ -20,15 +21,24 @@ apiVersion: monitoring.coreos.com/v1
 kind: ServiceMonitor
 metadata:
   name: meshgate
-  namespace: {{ include "meshgate.namespace" . | quote }}
-  labels: {{- include "meshgate.labelMap" (dict "root" . "extra" .Values.serviceMonitor.labels) | nindent 4 }}
+  {{- include "meshgate.ownMetadata" (dict "root" . "values" $monitor) | nindent 2 }}
 spec:
+  {{- if $monitor.namespace }}
+  namespaceSelector:
+    matchNames: [{{ include "meshgate.namespace" . | quote }}]
+  {{- end }}
   selector:
     matchLabels:
       app.kubernetes.io/name: meshgate-metrics
   endpoints:
   - port: metrics
-    interval: {{ .Values.serviceMonitor.interval }}
+    interval: {{ $monitor.interval }}
+    {{- with $monitor.scrapeTimeout }}
+    scrapeTimeout: {{ . }}
+    {{- end }}
+    {{- if $monitor.honorLabels }}
+    honorLabels: true
+    {{- end }}
     relabelings:
     - sourceLabels: [__meta_kubernetes_pod_label_app_kubernetes_io_name]
       regex: meshgate-helper
@@ -39,7 +49,10 @@ spec:
       targetLabel: {{ . }}
       action: replace
     {{- end }}
-    {{- with .Values.serviceMonitor.metricRelabelings }}
+    {{- with $monitor.relabelings }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+    {{- with $monitor.metricRelabelings }}
     metricRelabelings: {{- toYaml . | nindent 4 }}
     {{- end }}
 {{- end }}

@@ -4,7 +4,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: meshgate-reconciler-startup-taint
-  {{- include "meshgate.labels" . | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" . | nindent 2 }}
 rules:
 - apiGroups: [""]
   resources: [nodes]
@@ -14,7 +14,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRoleBinding
 metadata:
   name: meshgate-reconciler-startup-taint
-  {{- include "meshgate.labels" . | nindent 2 }}
+  {{- include "meshgate.clusterMetadata" . | nindent 2 }}
 roleRef:
   apiGroup: rbac.authorization.k8s.io
   kind: ClusterRole

@@ -7,7 +7,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: meshgate-view
-  labels: {{- include "meshgate.labelMap" (dict "root" . "own" $view) | nindent 4 }}
+  {{- include "meshgate.labelsAndAnnotations" (dict "root" . "labels" $view) | nindent 2 }}
 rules:
 - apiGroups: [meshgate.dev]
   resources: [authorizationpolicies, gatewayparameters, routepolicies]
@@ -17,7 +17,7 @@ apiVersion: rbac.authorization.k8s.io/v1
 kind: ClusterRole
 metadata:
   name: meshgate-edit
-  labels: {{- include "meshgate.labelMap" (dict "root" . "own" $edit) | nindent 4 }}
+  {{- include "meshgate.labelsAndAnnotations" (dict "root" . "labels" $edit) | nindent 2 }}
 rules:
 - apiGroups: [meshgate.dev]
   resources: [authorizationpolicies, routepolicies]

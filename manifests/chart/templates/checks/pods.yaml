@@ -9,6 +9,21 @@
 {{- $pod := $workload.spec.template.spec }}
 {{- $container := first $pod.containers }}
 
+{{- if and (eq (toString $pod.dnsPolicy) "None") (not ($pod.dnsConfig).nameservers) }}
+{{- fail (printf "%s.dnsPolicy is None, which needs %s.dnsConfig.nameservers" $key $key) }}
+{{- end }}
+
+{{- $names := list }}
+{{- range concat $pod.containers ($pod.initContainers | default list) }}
+{{- if has .name $names }}
+{{- fail (printf "%s.extraContainers or extraInitContainers has the name %s, which the pod already uses" $key .name) }}
+{{- end }}
+{{- $names = append $names .name }}
+{{- if and $pod.hostNetwork .ports }}
+{{- fail (printf "%s: remove the ports of the container %s. On the host network they become host ports, so a node's new pod could not start beside the old one" $key .name) }}
+{{- end }}
+{{- end }}
+
 {{- $volumes := list }}
 {{- range $pod.volumes }}
 {{- if has .name $volumes }}
