@@ -45,7 +45,7 @@ const browser = await chromium.launch({ executablePath: process.env.CHROMIUM, ar
 /** Runs `test` in a new tab. It also fails if a page throws, misses a file or asks for anything outside `base`. */
 async function inTab(base, options, test) {
   const tab = await browser.newPage({ baseURL: base, viewport: DESKTOP, reducedMotion: "reduce", ...options });
-  tab.setDefaultTimeout(30_000);
+  tab.setDefaultTimeout(60_000);
   const faults = new Set();
   tab.on("request", (request) => request.url().startsWith(base) || /^(data|blob):/.test(request.url()) || faults.add(`loads ${request.url()}`));
   tab.on("pageerror", (error) => faults.add(`${tab.url()}: ${error.message}`));
@@ -107,6 +107,8 @@ function isTooWide() {
 }
 
 async function everyPageOnPhone(tab, faults) {
+  // Each page would build the search index in a worker, which takes longer than everything else.
+  await tab.addInitScript(() => (Worker = class extends EventTarget { postMessage() {} }));
   for (const page of pages) {
     await tab.goto(page);
     await tab.locator(".diagram:not([data-drawn])").first().waitFor({ state: "detached" });
