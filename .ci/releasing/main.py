@@ -1,6 +1,6 @@
 """Writes a release for this machine's architecture into a folder, and publishes nothing. docs/guides/install.md lists its files.
 
-Needs Rust, Go, Python 3.11, binutils, and Debian or a derivative, whose C library and CA certificates go into the image.
+Needs Rust, Python 3.11, npm, binutils, and Debian or a derivative, whose C library and CA certificates go into the image.
 The programs are built with profile-guided optimization, which needs root and the tools that `bench/pgo --help` lists.
 """
 
@@ -78,41 +78,35 @@ class Release:
     scratch: Path
     programs: Path
     commit: str
-    repository: str
+    registry: str
     architecture: str
+
+    @property
+    def repository(self) -> str:
+        return f"{self.registry}/meshgate"
 
     def write(self) -> None:
         self.folder.mkdir()
-        self.write_manifests()
         packages = components.system_packages(self.programs)
         everything = [*components.crates(), components.standard_library(), components.gateway_api(), *packages]
         (self.folder / NOTICES).write_text(components.notices(everything), encoding="utf-8")
         (self.folder / "sbom.cdx.json").write_text(components.sbom(f"{VERSION}+{self.commit}", everything))
         shutil.copy(ROOT / "LICENSE", self.folder)
         self.write_programs()
-        self.write_image(packages)
+        self.write_image_and_chart(packages)
+        self.write_rendered_manifests()
+        self.write_manual()
         sums = [f"{hashlib.sha256(file.read_bytes()).hexdigest()}  {file.name}\n" for file in sorted(self.folder.iterdir())]
         (self.folder / "SHA256SUMS").write_text("".join(sums))
 
-    def write_manifests(self) -> None:
-        manifests = self.scratch / "manifests"
-        shutil.copytree(ROOT / "manifests", manifests, ignore=shutil.ignore_patterns("tools"))
-        shutil.copy(ROOT / "LICENSE", manifests / "chart")
-        for file in manifests.rglob("*.yaml"):
-            text = re.sub(r"(repository|newName): meshgate\.dev/meshgate\n", rf"\1: {self.repository}\n", file.read_text(encoding="utf-8"))
-            # A pod on a node of another architecture could not start, and would block rollouts.
-            file.write_text(text.replace("[amd64, arm64]", f"[{self.architecture}]"), encoding="utf-8")
-        kustomize = os.environ["KUSTOMIZE"].split()
-        install = run(*kustomize, manifests)
-        run("helm", "package", manifests / "chart", "--destination", self.folder)
-        if f"image: {self.repository}:{VERSION}\n" not in install or not (self.folder / f"meshgate-{VERSION}.tgz").exists():
+    def write_rendered_manifests(self) -> None:
+        run("tar", "--extract", "--file", self.folder / "manifests.tar.gz", "-C", self.scratch)
+        install = run(*os.environ["KUSTOMIZE"].split(), self.scratch / "manifests")
+        if f"image: {self.repository}:{VERSION}\n" not in install:
             raise Failure(f"the manifests must name the image meshgate.dev/meshgate:{VERSION}. Run `.ci/chart --update`")
         crds = [document for document in install.split("\n---\n") if "\nkind: CustomResourceDefinition\n" in document]
         (self.folder / "install.yaml").write_text(install)
         (self.folder / "crds.yaml").write_text("\n---\n".join(crds) + "\n")
-        (self.folder / "gateway-api-crds.yaml").write_text(run(*kustomize, manifests / "crds"))
-        shutil.copy(manifests / "base/namespace.yaml", self.folder)
-        archive(self.folder / "manifests.tar.gz", self.scratch, "manifests")
 
     def write_programs(self) -> None:
         for name in ("LICENSE", NOTICES):
@@ -121,7 +115,12 @@ class Release:
             run("strip", "--strip-debug", "-o", self.scratch / name, self.programs / name)
             archive(self.folder / f"{name}-{VERSION}-linux-{self.architecture}.tar.gz", self.scratch, name, "LICENSE", NOTICES)
 
-    def write_image(self, packages: list[components.Component]) -> None:
+    def write_manual(self) -> None:
+        run(ROOT / ".ci/site", self.scratch / "manual")
+        archive(self.folder / "manual.tar.gz", self.scratch, "manual")
+
+    def write_image_and_chart(self, packages: list[components.Component]) -> None:
+        """Also writes the archive of the manifests, the namespace and the Gateway API CRDs."""
         files = [f"{self.folder / name}=/usr/share/doc/meshgate/{name}" for name in ("LICENSE", NOTICES)]
         # Vulnerability scanners find the packages by these files, as in a distroless image.
         files.append("/etc/os-release=/etc/os-release")
@@ -134,8 +133,9 @@ class Release:
         options = [word for file in files for word in ("--file", file)]
         options += [word for key, value in labels.items() for word in ("--label", f"org.opencontainers.image.{key}={value}")]
         # They are stripped already, and stay identical to those in the archives.
-        run(ROOT / "conformance/image", "--keep-debug", "--meshgate", self.scratch / "meshgate", "--meshctl", self.scratch / "meshctl",
-            "--tag", f"{self.repository}:{VERSION}", "--out", self.folder / "image.tar", *options)
+        run(ROOT / "node/pack/run", "--keep-debug", "--bin", self.scratch, "--registry", self.registry, "--out", self.folder, *options)
+        # A release has it in an archive, with its licenses.
+        (self.folder / "meshctl").unlink()
 
 
 def main() -> None:
@@ -152,7 +152,7 @@ def main() -> None:
         parser.error("--registry must be a host and an optional path in lower case, such as registry.example/team or localhost:5000")
     if folder.exists() and (not folder.is_dir() or any(folder.iterdir())):
         parser.error(f"{folder} must be a new or empty folder")
-    if missing := [tool for tool in ("cargo", "go", "dpkg-query", "strip") if not shutil.which(tool)]:
+    if missing := [tool for tool in ("cargo", "npm", "dpkg-query", "strip") if not shutil.which(tool)]:
         raise Failure(f"programs are missing: {', '.join(missing)}. See --help")
     with tempfile.TemporaryDirectory(prefix="meshgate-") as scratch:
         if options.bin:
@@ -162,7 +162,7 @@ def main() -> None:
         else:
             programs = build_with_pgo(Path(scratch, "programs"), trains_capture=not options.no_capture_training)
         architecture = run("dpkg", "--print-architecture").strip()
-        release = Release(Path(scratch, "release"), Path(scratch), programs, commit_of(programs), f"{options.registry}/meshgate", architecture)
+        release = Release(Path(scratch, "release"), Path(scratch), programs, commit_of(programs), options.registry, architecture)
         release.write()
         shutil.copytree(release.folder, folder, dirs_exist_ok=True)
     print(f"{folder} holds {release.repository}:{VERSION} for {architecture}, of commit {release.commit}")

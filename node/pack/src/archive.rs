@@ -12,6 +12,7 @@ use flate2::write::GzEncoder;
 use tar::{EntryType, Header};
 use tempfile::NamedTempFile;
 
+#[derive(Clone)]
 pub(crate) enum Entry {
     File(Vec<u8>),
     Program(Vec<u8>),
@@ -29,7 +30,7 @@ impl Entry {
         Ok(if is_program { Entry::Program(bytes) } else { Entry::File(bytes) })
     }
 
-    fn bytes(&self) -> &[u8] {
+    pub(crate) fn bytes(&self) -> &[u8] {
         match self {
             Entry::File(bytes) | Entry::Program(bytes) => bytes,
             Entry::Folder | Entry::SharedFolder => &[],

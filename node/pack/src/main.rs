@@ -17,6 +17,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, Parser, Subcommand};
 
 use crate::archive::{Entry, write_file};
+use crate::manifests::Manifests;
 use crate::oci::Reference;
 use crate::programs::Programs;
 
@@ -26,7 +27,7 @@ const DEFAULT_REGISTRY: &str = "meshgate.dev";
 /// The demo's profile.
 const DEFAULT_PROFILE: &str = "quick";
 
-/// Builds meshgate, and writes its image, its Helm chart, the Gateway API CRDs and meshctl into a folder.
+/// Builds meshgate, and writes its image, its Helm chart, its manifests, the Gateway API CRDs and meshctl into a folder.
 #[derive(Parser)]
 #[command(bin_name = "cargo pack", args_conflicts_with_subcommands = true)]
 struct Cli {
@@ -50,7 +51,7 @@ struct FolderOptions {
     /// Take meshgate and meshctl from this folder instead of building them
     #[arg(long, value_name = "DIR", conflicts_with = "profile")]
     bin: Option<PathBuf>,
-    /// The image is named REGISTRY/meshgate:VERSION, also in the chart
+    /// The image is named REGISTRY/meshgate:VERSION, also in the chart and the manifests
     #[arg(long, default_value = DEFAULT_REGISTRY)]
     registry: String,
     /// The folder to write [default: target/pack in the clone]
@@ -104,9 +105,7 @@ fn pack_folder(options: &FolderOptions) -> Result<()> {
     let clone = current.ancestors().find(is_clone).context("run this in a clone of meshgate")?;
     let out = options.out.clone().unwrap_or_else(|| clone.join("target/pack"));
     // Whatever can fail quickly comes before the build.
-    let chart = manifests::chart(clone, &reference)?;
-    let crds = manifests::gateway_api_crds(clone)?;
-    let namespace = Entry::read(&clone.join("manifests/base/namespace.yaml"))?;
+    let manifests = Manifests::read(clone, &reference)?;
     fs::create_dir_all(&out).with_context(|| format!("cannot create {}", out.display()))?;
 
     let programs = match &options.bin {
@@ -115,9 +114,10 @@ fn pack_folder(options: &FolderOptions) -> Result<()> {
     };
     let image = image::pack(&programs, &reference, &options.additions)?;
     write_file(&out.join("image.tar"), &Entry::File(image))?;
-    write_file(&out.join(format!("meshgate-{VERSION}.tgz")), &Entry::File(chart))?;
-    write_file(&out.join("gateway-api-crds.yaml"), &Entry::File(crds))?;
-    write_file(&out.join("namespace.yaml"), &namespace)?;
+    write_file(&out.join(format!("meshgate-{VERSION}.tgz")), &Entry::File(manifests.chart()?))?;
+    write_file(&out.join("gateway-api-crds.yaml"), &Entry::File(manifests.gateway_api_crds()?.into()))?;
+    write_file(&out.join("namespace.yaml"), &Entry::File(manifests.text("base/namespace.yaml")?.into()))?;
+    write_file(&out.join("manifests.tar.gz"), &Entry::File(manifests.archive()?))?;
     write_file(&out.join("meshctl"), &Entry::read(&programs.meshctl)?)?;
 
     let relative = out.strip_prefix(&current).ok().filter(|path| !path.as_os_str().is_empty());

@@ -127,6 +127,11 @@ fn the_folder_has_an_image_and_a_chart_that_names_it() {
     assert!(values.contains(&format!("architectures: [{}]\n", image.config["architecture"].as_str().unwrap())));
     assert!(chart.contains_key("meshgate/templates/checks/ports.yaml") && chart.contains_key("meshgate/LICENSE"));
 
+    let manifests = untar(GzDecoder::new(scratch.read("out/manifests.tar.gz").as_slice()));
+    let kustomization = String::from_utf8_lossy(&manifests["manifests/kustomization.yaml"].bytes);
+    assert!(kustomization.contains("newName: registry.example:5000/team/meshgate\n"), "{kustomization}");
+    assert!(!manifests.contains_key("manifests/tools"));
+
     assert!(scratch.text("out/gateway-api-crds.yaml").contains("name: httproutes.gateway.networking.k8s.io\n"));
     assert_eq!(scratch.read("out/meshctl"), scratch.read("meshctl"));
     assert_eq!(fs::metadata(scratch.path("out/meshctl")).unwrap().permissions().mode() & 0o777, 0o755);

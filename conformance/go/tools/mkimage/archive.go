@@ -2,16 +2,13 @@ package main
 
 import (
 	"archive/tar"
-	"encoding/json"
 	"errors"
 	"os"
-	"path"
 
 	"github.com/google/go-containerregistry/pkg/name"
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 	"github.com/google/go-containerregistry/pkg/v1/empty"
 	"github.com/google/go-containerregistry/pkg/v1/layout"
-	"github.com/google/go-containerregistry/pkg/v1/tarball"
 )
 
 // writeArchive writes the image as an OCI archive.
@@ -34,31 +31,10 @@ func writeArchive(file string, img v1.Image, tags []string) error {
 			return err
 		}
 	}
-	if err := addDockerManifest(folder, img, tags); err != nil {
-		return err
-	}
 	out, err := os.Create(file)
 	if err != nil {
 		return err
 	}
 	archive := tar.NewWriter(out)
 	return errors.Join(archive.AddFS(os.DirFS(dir)), archive.Close(), out.Close())
-}
-
-// addDockerManifest adds the file that "docker load" needs unless Docker stores its images in containerd.
-func addDockerManifest(folder layout.Path, img v1.Image, tags []string) error {
-	manifest, err := img.Manifest()
-	if err != nil {
-		return err
-	}
-	blob := func(of v1.Descriptor) string { return path.Join("blobs", of.Digest.Algorithm, of.Digest.Hex) }
-	entry := tarball.Descriptor{Config: blob(manifest.Config), RepoTags: tags}
-	for _, layer := range manifest.Layers {
-		entry.Layers = append(entry.Layers, blob(layer))
-	}
-	data, err := json.Marshal(tarball.Manifest{entry})
-	if err != nil {
-		return err
-	}
-	return folder.WriteFile("manifest.json", data, 0o644)
 }
