@@ -11,6 +11,7 @@
 
 mod ack_seal;
 pub mod admin_messages;
+pub mod causes;
 mod commit;
 mod compat;
 mod leaf;

@@ -33,6 +33,7 @@ mod world;
 #[doc(hidden)]
 pub use crate::compat::compile::*;
 pub use crate::object::status::{Condition, ParentStatus, Routability, ServiceRequirements};
+pub use diagnostics::explanations::{Explanation, explanations};
 pub use diagnostics::{code_groups, codes};
 pub use gateway::features;
 pub use gateway::listeners::served_listener_name;

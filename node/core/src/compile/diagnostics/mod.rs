@@ -3,6 +3,7 @@
 mod access;
 pub mod code_groups;
 pub mod codes;
+pub(super) mod explanations;
 mod node_sets;
 pub(crate) mod reports;
 pub(crate) mod status;
