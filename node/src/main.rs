@@ -8,8 +8,9 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{Parser, Subcommand};
-use meshgate_config::{ExtendedConfig, Overrides};
+use meshgate_config::{Config, ExtendedConfig, Overrides, Role};
 use meshgate_control::kubernetes::{PolicyName, addresses, client, daemonset, release_specs};
+use meshgate_core::traffic_filter::OutcomeFilter;
 use meshgate_node::app;
 use meshgate_runtime::socket_buffers;
 use meshgate_version::{Build, OPTIMIZE_ADVICE};
@@ -31,6 +32,8 @@ struct Cli {
 enum Command {
     /// Run one peer.
     Run(Box<Run>),
+    /// Validate a configuration without starting a peer. It takes the flags of `run`.
+    Check(Box<Run>),
     /// Succeed if the peer with this startup file has started. For a startup probe.
     Started {
         /// The peer's `--startup-file`.
@@ -121,7 +124,7 @@ struct Run {
     /// `kubernetes: {acceptBypassedPolicies: true}`.
     #[arg(long, env = "MESHGATE_ACCEPT_BYPASSED_POLICIES")]
     accept_bypassed_policies: bool,
-    /// The same for these policies only. Comma-separated, each as RESOURCE.GROUP/NAME or
+    /// Enroll pods although that bypasses these policies of the pod network. Comma-separated, each as RESOURCE.GROUP/NAME or
     /// RESOURCE.GROUP/NAMESPACE/NAME.
     #[arg(long, env = "MESHGATE_ACCEPTED_POLICIES", value_name = "POLICY", value_delimiter = ',')]
     accepted_policies: Vec<PolicyName>,
@@ -145,6 +148,10 @@ struct Run {
     /// Let a crash reset the connections of enrolled pods. That saves the cost of protecting them.
     #[arg(long, env = "MESHGATE_NO_CRASH_PROTECTION")]
     no_crash_protection: bool,
+    /// Keep only the lines of the access log that this filter matches, such as `level=error or duration>1s or
+    /// share=1%`.
+    #[arg(long, env = "MESHGATE_ACCESS_LOG_FILTER", value_name = "FILTER")]
+    access_log_filter: Option<OutcomeFilter>,
     /// Refuse to start if this program is older. Releases before 0.3.0 refuse the flag itself.
     #[arg(long, value_name = "VERSION")]
     min_version: Option<Version>,
@@ -152,6 +159,23 @@ struct Run {
 
 impl Run {
     fn run(self) -> anyhow::Result<()> {
+        let (config, options) = self.load()?;
+        start_log();
+        app::run_with(config, options)
+    }
+
+    fn check(self) -> anyhow::Result<()> {
+        let path = self.config.display().to_string();
+        let (config, options) = self.load()?;
+        app::check_start(&config, &options).with_context(|| format!("configuration {path}"))?;
+        println!("configuration {path} is valid");
+        if let Some(source) = config.source.as_ref().filter(|_| config.has(Role::Reconciler)) {
+            println!("Its manifests were not checked. For that, run: meshctl analyze -f {}", source.display());
+        }
+        Ok(())
+    }
+
+    fn load(self) -> anyhow::Result<(Config, app::RunOptions)> {
         self.min_version.as_ref().map_or(Ok(()), check_version)?;
         let overrides = Overrides {
             node: self.node,
@@ -164,7 +188,6 @@ impl Run {
             accept_bypassed_policies: self.accept_bypassed_policies,
         };
         let loaded = ExtendedConfig::load(&self.config, overrides)?;
-        start_log();
         let mut options = app::RunOptions::default();
         options.with_parent = self.with_parent;
         options.handover = self.handover;
@@ -180,7 +203,8 @@ impl Run {
         options.watch_namespaces = loaded.watch_namespaces;
         options.startup_taint_key = loaded.startup_taint_key;
         options.full_metrics_max_nodes = loaded.full_metrics_max_nodes;
-        app::run_with(loaded.config, options)
+        options.access_log_filter = self.access_log_filter;
+        Ok((loaded.config, options))
     }
 }
 
@@ -248,6 +272,7 @@ fn main() -> ExitCode {
     let _ = rustix::process::set_dumpable_behavior(DumpableBehavior::NotDumpable);
     let result = match Cli::parse().command {
         Command::Run(run) => run.run().map(|()| ExitCode::SUCCESS),
+        Command::Check(run) => run.check().map(|()| ExitCode::SUCCESS),
         Command::Started { startup_file } => app::check_started(&startup_file).map(|()| ExitCode::SUCCESS),
         Command::Helper(options) => run_helper(&options).map(|()| ExitCode::SUCCESS),
         Command::RemoveServices { deployment, keep, namespaces } => {

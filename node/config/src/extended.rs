@@ -50,7 +50,7 @@ impl ExtendedConfig {
 
     fn parse(text: &str, overrides: Overrides) -> anyhow::Result<Self> {
         let config = Config::parse(text, overrides)?;
-        let sections: Sections = serde_saphyr::from_str(text)?;
+        let sections: Sections = crate::from_yaml(text)?;
         Ok(ExtendedConfig {
             config,
             exclude_outbound: sections.ambient.unwrap_or_default().exclusions()?,

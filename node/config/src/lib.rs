@@ -222,6 +222,12 @@ impl Default for Ports {
     }
 }
 
+/// Parses YAML. An error shows the lines around the mistake, in words for users and not for Rust programmers.
+fn from_yaml<T: serde::de::DeserializeOwned>(text: &str) -> anyhow::Result<T> {
+    serde_saphyr::from_str(text)
+        .map_err(|error| anyhow!(error.render_with_formatter(&serde_saphyr::UserMessageFormatter)))
+}
+
 fn ranges(field: &str, ranges: &[String]) -> anyhow::Result<Vec<Cidr>> {
     let ranges = ranges.iter().enumerate();
     ranges.map(|(i, range)| range.parse().map_err(|e| anyhow!("{field}[{i}]: {e}"))).collect()
@@ -290,7 +296,7 @@ impl Config {
     }
 
     fn parse(text: &str, overrides: Overrides) -> anyhow::Result<Self> {
-        let mut config: Config = serde_saphyr::from_str(text)?;
+        let mut config: Config = from_yaml(text)?;
         config.node = overrides.node.unwrap_or(config.node);
         if config.listen.is_some() && config.source.is_some() && config.seeds.is_empty() {
             config.number.get_or_insert(1);

@@ -46,6 +46,7 @@ pub mod snippet;
 pub mod table;
 pub mod template;
 pub mod text;
+pub mod traffic_filter;
 
 #[doc(hidden)]
 pub use compat::{expression, prefetch};

@@ -6,7 +6,7 @@ mod headers;
 mod settings;
 mod substitutions;
 mod syntax;
-mod units;
+pub(crate) mod units;
 mod variables;
 
 use std::fmt;

@@ -11,6 +11,11 @@ use super::error::{folder, io_error};
 /// Creates a folder for keys. Refuses an existing one that another user owns or can access.
 pub(super) fn private_folder(path: &Path) -> Result<(), IdentityError> {
     DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(io_error(path))?;
+    check_private(path)
+}
+
+/// Refuses a folder that another user owns or can access.
+pub(super) fn check_private(path: &Path) -> Result<(), IdentityError> {
     let metadata = fs::metadata(path).map_err(io_error(path))?;
     let me = rustix::process::geteuid().as_raw();
     if metadata.uid() != me {

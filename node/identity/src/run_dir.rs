@@ -34,6 +34,14 @@ struct MeshFile {
 }
 
 impl RunDir {
+    /// Checks, without changing anything, that [`RunDir::open`] would accept a folder that exists.
+    ///
+    /// # Errors
+    /// Another user owns the folder or can access it.
+    pub fn check_access(path: &Path) -> Result<(), IdentityError> {
+        crate::files::check_private(path)
+    }
+
     /// Opens the folder, and creates it and any missing files. Refuses a folder that other users can access.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, IdentityError> {
         let path = path.as_ref();

@@ -2,6 +2,7 @@
 //! them.
 
 mod log_targets;
+mod logs;
 mod one_line;
 
 use std::hash::Hash;
@@ -18,50 +19,13 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::metrics::info::Info;
 use prometheus_client::registry::{Registry, Unit};
-use tracing_subscriber::EnvFilter;
 
-use one_line::OneLine;
+pub use logs::{configured_log_filter, init_logs, set_log_level};
 
 /// Content type of [`Telemetry::openmetrics`].
 pub const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 /// Content type of [`Telemetry::text`].
 pub const TEXT: &str = "text/plain; version=0.0.4; charset=utf-8";
-
-/// Sets up logging to stderr. Does nothing if a subscriber is already installed, as in tests.
-///
-/// `MESHGATE_LOG` is an [`EnvFilter`] (default `info`), and `MESHGATE_LOG_FORMAT=json` selects JSON lines. Targets are
-/// module paths and match by prefix, so `MESHGATE_LOG=meshgate=debug` selects all of meshgate's crates.
-/// `meshgate_node` selects the crates of a peer, and a path such as `meshgate_node::tunnel` selects that component in
-/// whichever crate it lives.
-pub fn init_logs() {
-    let configured = std::env::var("MESHGATE_LOG").ok().filter(|filter| !filter.trim().is_empty());
-    let filter = log_filter(configured.as_deref().unwrap_or("info"));
-    let invalid = configured.filter(|_| filter.is_none());
-    let filter = filter.or_else(|| log_filter("info")).unwrap_or_default();
-    let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| OneLine(std::io::stderr()));
-    let json = std::env::var("MESHGATE_LOG_FORMAT").is_ok_and(|format| format.eq_ignore_ascii_case("json"));
-    // An error means that a subscriber is already installed.
-    let installed = if json { builder.json().try_init() } else { builder.with_ansi(false).try_init() };
-    if let Some(invalid) = invalid.filter(|_| installed.is_ok()) {
-        tracing::warn!(
-            "MESHGATE_LOG: {invalid:?} is not a log filter; use error, warn, info, debug or trace. Using info"
-        );
-    }
-}
-
-/// Levels of other programs. A filter would take each for the name of a crate, and turn off all other logs.
-const NOT_LEVELS: [&str; 10] =
-    ["warning", "err", "fatal", "critical", "notice", "information", "verbose", "all", "true", "on"];
-
-/// The filter for a value of `MESHGATE_LOG`, if it is valid.
-fn log_filter(configured: &str) -> Option<EnvFilter> {
-    if configured.split(',').any(|directive| NOT_LEVELS.contains(&directive.trim().to_ascii_lowercase().as_str())) {
-        return None;
-    }
-    // kube_client's logs can include a response body, which may be a Secret, so they stay off unless a directive names
-    // them. Its callers log the failures without the body.
-    EnvFilter::builder().parse(format!("kube_client=off,{}", log_targets::translate(configured))).ok()
-}
 
 /// The process's metrics.
 #[derive(Clone, Debug)]
@@ -242,21 +206,6 @@ fn cpu_seconds() -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn the_kube_client_logs_only_when_it_is_named() {
-        assert!(log_filter("debug").unwrap().to_string().contains("kube_client=off"));
-        let named = log_filter("info,kube_client=debug").unwrap().to_string();
-        assert!(named.contains("kube_client=debug") && !named.contains("kube_client=off"), "{named}");
-    }
-
-    #[test]
-    fn a_mistaken_level_is_not_taken_for_a_crate() {
-        for invalid in ["WARNING", "verbose,quinn=debug", "=not a filter="] {
-            assert!(log_filter(invalid).is_none(), "{invalid}");
-        }
-        assert!(log_filter("warn,quinn").is_some());
-    }
 
     #[test]
     fn process_metrics_are_exported() {

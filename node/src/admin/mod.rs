@@ -86,6 +86,10 @@ pub trait DataPlaneInfo: Send + Sync {
     fn is_unhealthy(&self, _service: &Key, _port: u16, _endpoint: SocketAddr) -> bool {
         false
     }
+    /// The rules of the `wanted` routes that have failed recently on this peer. `missing` is empty if those are all.
+    fn route_failures(&self, _wanted: &dyn Fn(&Key) -> bool) -> pb::ListRouteFailuresResponse {
+        pb::ListRouteFailuresResponse::default()
+    }
     /// Sends packets of full size through the tunnel to a node. `from` and `to` are left empty. `None` without tunnels.
     fn probe_tunnel<'a>(&'a self, _node: &'a NodeName) -> BoxFuture<'a, Option<pb::TunnelProbe>> {
         Box::pin(std::future::ready(None))

@@ -13,7 +13,10 @@ use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
 use meshgate_proto::admin::ambient_server::AmbientServer;
 use meshgate_proto::admin::backends_server::BackendsServer;
+use meshgate_proto::admin::failures_server::FailuresServer;
+use meshgate_proto::admin::filtered_traffic_server::FilteredTrafficServer;
 use meshgate_proto::admin::inspect_server::InspectServer;
+use meshgate_proto::admin::logs_server::LogsServer;
 use meshgate_proto::admin::nodes_server::NodesServer;
 use meshgate_proto::admin::objects_server::ObjectsServer;
 use meshgate_proto::admin::plaintext_server::PlaintextServer;
@@ -68,7 +71,7 @@ pub(crate) struct AdminApi {
 
 impl AdminApi {
     /// Serves on `listener` and on the admin socket until [`Phase::Cut`], and accepts only while this process is the
-    /// node's active one. Only the socket has the `Traffic`, `TrafficDetails` and `Resources` services.
+    /// node's active one. Only the socket has the services for live traffic, `Resources` and `Logs`.
     pub(crate) async fn serve(self, listener: TcpListener, drain: Drain, handover: Handover) -> anyhow::Result<()> {
         let AdminApi { context, inspector, traffic, socket } = self;
         let peers_up = inspector.state.peers_up.subscribe();
@@ -76,6 +79,8 @@ impl AdminApi {
         let nodes = NodesServer::from_arc(Arc::clone(&service)).max_encoding_message_size(MAX_MESSAGE);
         let plaintext = PlaintextServer::from_arc(Arc::clone(&service)).max_encoding_message_size(MAX_MESSAGE);
         let probes = ProbesServer::from_arc(Arc::clone(&service));
+        let failures = FailuresServer::from_arc(Arc::clone(&service)).max_encoding_message_size(MAX_MESSAGE);
+        let logs = LogsServer::from_arc(Arc::clone(&service));
         let inspect = InspectServer::from_arc(service).max_encoding_message_size(MAX_MESSAGE);
         let (traffic, calls) = traffic::service(Arc::clone(&context), traffic, peers_up);
 
@@ -86,6 +91,7 @@ impl AdminApi {
             .add_service(nodes.clone())
             .add_service(plaintext.clone())
             .add_service(probes.clone())
+            .add_service(failures.clone())
             .add_service(traffic::refused())
             .serve_with_incoming_shutdown(futures_util::stream::unfold((), accept), drain.reached(Phase::Cut));
         let on_socket = router(&context, &table_findings)
@@ -93,6 +99,9 @@ impl AdminApi {
             .add_service(nodes)
             .add_service(plaintext)
             .add_service(probes)
+            .add_service(failures)
+            .add_service(logs)
+            .add_service(FilteredTrafficServer::from_arc(Arc::clone(&traffic)))
             .add_service(TrafficServer::from_arc(Arc::clone(&traffic)))
             .add_service(TrafficDetailsServer::from_arc(traffic))
             .add_service(ResourcesServer::new(ResourcesService(Arc::clone(&context))))

@@ -1,4 +1,4 @@
-//! The `Traffic` and `TrafficDetails` services behind `meshctl tap`, `top` and `policy suggest`.
+//! The `Traffic`, `TrafficDetails` and `FilteredTraffic` services behind `meshctl tap`, `top` and `policy suggest`.
 //!
 //! A call watches every gateway ([`peers`]), including this one ([`local`]), and merges what they send into one view
 //! ([`tap`], [`top`] or [`calls`]). Calls run apart from their viewers, so one that stops reading only loses responses.
@@ -20,6 +20,7 @@ use futures_util::{FutureExt, StreamExt, TryStreamExt};
 use meshgate_dataplane::proxy::watch::TapFilter;
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
+use meshgate_proto::admin::filtered_traffic_server::FilteredTraffic;
 use meshgate_proto::admin::traffic_details_server::TrafficDetails;
 use meshgate_proto::admin::traffic_server::{Traffic, TrafficServer};
 use meshgate_proto::observe::{DetailedWatchRequest, WatchRequest, watch_request};
@@ -100,6 +101,25 @@ impl TrafficService {
         Ok(Response::new(ReceiverStream::new(responses).map(Ok).chain(stream::iter([Err(stopped())])).boxed()))
     }
 
+    fn start_tap(
+        &self,
+        request: pb::TapRequest,
+        outcome_filter: String,
+    ) -> Result<Response<Responses<pb::DetailedTapResponse>>, Status> {
+        let pb::TapRequest { filter, max_rate } = request;
+        let filter = filter.unwrap_or_default();
+        TapFilter::parse(&filter).and_then(|it| it.with_outcome(&outcome_filter)).map_err(Status::invalid_argument)?;
+        let only = (!filter.node.is_empty()).then(|| self.gateway(&filter.node)).transpose()?;
+        let gateways = if only.is_some() { 1 } else { self.context.members.borrow().nodes().count() };
+        let hidden = hidden::HiddenGateways::new(&self.context, &filter.gateway)?;
+        let rate = tap::total_rate(max_rate);
+        let wanted = pb::TapRequest { filter: Some(filter), max_rate: tap::peer_rate(rate, gateways) };
+        let mut wanted = DetailedWatchRequest::from(WatchRequest { view: Some(watch_request::View::Tap(wanted)) });
+        wanted.outcome_filter = outcome_filter;
+        let responses = self.start(tap::Tap::new(rate), wanted, only)?;
+        Ok(responses.map(|responses| hidden.report_in(responses)))
+    }
+
     fn start_top(
         &self,
         request: pb::TopRequest,
@@ -175,17 +195,17 @@ impl TrafficDetails for TrafficService {
     }
 
     async fn tap(&self, request: Request<pb::TapRequest>) -> Result<Response<Self::TapStream>, Status> {
-        let pb::TapRequest { filter, max_rate } = request.into_inner();
-        let filter = filter.unwrap_or_default();
-        TapFilter::parse(&filter).map_err(Status::invalid_argument)?;
-        let only = (!filter.node.is_empty()).then(|| self.gateway(&filter.node)).transpose()?;
-        let gateways = if only.is_some() { 1 } else { self.context.members.borrow().nodes().count() };
-        let hidden = hidden::HiddenGateways::new(&self.context, &filter.gateway)?;
-        let rate = tap::total_rate(max_rate);
-        let wanted = pb::TapRequest { filter: Some(filter), max_rate: tap::peer_rate(rate, gateways) };
-        let wanted = WatchRequest { view: Some(watch_request::View::Tap(wanted)) };
-        let responses = self.start(tap::Tap::new(rate), wanted.into(), only)?;
-        Ok(responses.map(|responses| hidden.report_in(responses)))
+        self.start_tap(request.into_inner(), String::new())
+    }
+}
+
+#[tonic::async_trait]
+impl FilteredTraffic for TrafficService {
+    type TapStream = Responses<pb::DetailedTapResponse>;
+
+    async fn tap(&self, request: Request<pb::FilteredTapRequest>) -> Result<Response<Self::TapStream>, Status> {
+        let request = request.into_inner();
+        self.start_tap(request.base.unwrap_or_default(), request.outcome_filter)
     }
 }
 

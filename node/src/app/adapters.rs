@@ -314,6 +314,10 @@ impl DataPlaneInfo for DataPath {
         self.proxy.policies.health.is_unhealthy(service, port, endpoint)
     }
 
+    fn route_failures(&self, wanted: &dyn Fn(&Key) -> bool) -> pb::ListRouteFailuresResponse {
+        self.proxy.metrics.route_failures(wanted)
+    }
+
     fn enrolled_pods(&self) -> pb::ListPodsResponse {
         pod_report::enrolled_pods(&self.proxy.pods, &self.proxy.metrics)
     }

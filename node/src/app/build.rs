@@ -29,6 +29,7 @@ use tracing::info;
 
 use super::discovery::TrustSource;
 use super::enrollment::{self, Enrollment, Issuer};
+use super::live_report::follow_live;
 use super::peer_directory::PeerPublisher;
 use super::renew::{Renewal, RenewalAlarm};
 use super::takeover::Takeover;
@@ -106,14 +107,7 @@ pub(super) async fn build(
     };
     tasks.spawn_ok("members", peers.run(members.clone()));
     let keys = config.has(Role::Gateway).then(|| Arc::clone(&base.keys));
-    super::live_report::follow_live(
-        tasks,
-        (data.live.clone(), data.captured),
-        &data.pods,
-        keys,
-        &mesh.replica,
-        live_sender,
-    );
+    follow_live(tasks, (data.live.clone(), data.captured), &data.pods, keys, &mesh.replica, live_sender);
     base.announce_pods(data.ambient.clone(), &mesh, members.clone(), tasks);
     if let Some(requests) = data.key_requests {
         let calls = key_sets::request_refreshes(requests, mesh.caller.clone(), members.clone(), drain.clone());

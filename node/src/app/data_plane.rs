@@ -25,6 +25,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::build::Base;
 use super::peer_directory::PeerPublisher;
+use super::reopen::ReopenSignals;
 use super::{Tasks, adapters, affinity_file, pod_report, wiring};
 use crate::admin::DataPlaneInfo;
 
@@ -63,6 +64,8 @@ pub(super) fn start(
     let ambient = base.config.ambient.as_ref().map(|config| peer::open(config.socket.clone()));
     let pods = ambient.as_ref().map(|(pods, ..)| pods.clone()).unwrap_or_default();
     let proxy = base.proxy(replica, &tunnel, peers, pods, handles)?;
+    let reopening = ReopenSignals::listen()?.reopen(proxy.access_log.clone());
+    tasks.spawn_ok("access log signals", until_cut(reopening, base.drain.clone()));
     let host = PodHost::new(Arc::clone(&proxy), head.clone());
     base.telemetry.register(|registry| host.register(registry));
     let config = base.edge_config()?;
@@ -187,6 +190,7 @@ impl Base<'_> {
         handles: &mut Vec<JoinHandle<()>>,
     ) -> anyhow::Result<Arc<ProxyContext>> {
         let (access_log, writer) = open_access_log(&self.config.access_log)?;
+        let access_log = access_log.with_filter(self.options.access_log_filter.clone());
         self.telemetry.register(|registry| access_log.register(registry));
         if let Some(writer) = writer {
             handles.push(wiring::thread("access-log", move || writer.run())?);

@@ -18,10 +18,12 @@ mod ownership;
 mod peer_directory;
 mod pod_failures;
 mod pod_report;
+mod preflight;
 mod published_state;
 mod ready;
 mod removal;
 mod renew;
+mod reopen;
 mod rotation;
 mod shutdown;
 mod startup;
@@ -31,6 +33,7 @@ mod wiring;
 mod workloads;
 
 pub use ownership::own;
+pub use preflight::check_start;
 pub use startup::check_started;
 
 use std::path::PathBuf;
@@ -39,6 +42,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use meshgate_config::{Config, Role};
 use meshgate_core::snapshot::OutboundExclusion;
+use meshgate_core::traffic_filter::OutcomeFilter;
 use meshgate_runtime::drain::{self, Drain, Phase};
 use meshgate_runtime::memory::MemoryWatch;
 use meshgate_runtime::watchdog::Watchdog;
@@ -84,6 +88,8 @@ pub struct RunOptions {
     /// The most gateways with which there are metrics about every other peer. `None` is 100 on a cluster, and no limit
     /// in directory mode.
     pub full_metrics_max_nodes: Option<u32>,
+    /// The traffic that the access log keeps. `None` stands for all.
+    pub access_log_filter: Option<OutcomeFilter>,
 }
 
 /// Runs a peer until SIGTERM, SIGINT or, if `with_parent` is set, the end of standard input.
@@ -172,6 +178,8 @@ async fn peer(
     options: RunOptions,
     memory: Option<MemoryWatch>,
 ) -> anyhow::Result<()> {
+    // Log rotation may signal a peer that is still starting, or that has no access log.
+    reopen::ReopenSignals::listen().context("cannot handle SIGHUP and SIGUSR1")?;
     let (control, drain) = drain::channel();
     let (watchdog, watch) = Watchdog::new();
     // Never joined: it ends when nothing is left to watch.

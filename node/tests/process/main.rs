@@ -30,6 +30,7 @@ mod namespace;
 mod nginx_class;
 mod objects;
 mod open_files;
+mod operation;
 mod peer;
 mod policy_secrets;
 mod ports;

@@ -97,6 +97,8 @@ pub fn run(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (mut terminate, mut interrupt) = runtime
         .block_on(async { io::Result::Ok((signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)) })?;
+    // Log rotation may send these to every process named meshgate. With a handler, they no longer end the helper.
+    let _ = runtime.block_on(async { signal(SignalKind::hangup()).and(signal(SignalKind::user_defined1())) })?;
     let mut stop = std::pin::pin!(async {
         tokio::select! {
             _ = terminate.recv() => {}

@@ -59,6 +59,8 @@ features! {
     EDGE_CONDITIONS = 76;
     /// The revocation lists of the CAs by which the route's listener verifies clients.
     LISTENER_REVOCATIONS = 77;
+    /// The [filter](crate::traffic_filter) of a tap that another peer opens.
+    TAP_OUTCOME_FILTER = 78;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.

@@ -153,7 +153,8 @@ fn from_status(status: Status) -> ForwardError {
         Code::Unimplemented => ForwardError::UnknownMethod(message),
         Code::InvalidArgument | Code::OutOfRange => ForwardError::Invalid(message),
         Code::DeadlineExceeded => ForwardError::Timeout,
-        code => ForwardError::Unavailable(format!("{code:?}: {message}")),
+        code if message.is_empty() => ForwardError::Unavailable(code.description().to_lowercase()),
+        _ => ForwardError::Unavailable(message),
     }
 }
 

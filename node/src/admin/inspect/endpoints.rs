@@ -12,12 +12,17 @@ use meshgate_proto::admin as pb;
 use meshgate_wire::admin_messages::is_meant;
 use tonic::Status;
 
-use super::{Budget, InspectService, Inspector, MAX_REPORT_BYTES, MAX_RESPONSE_BYTES, NODE_LOADS, by_node, encode};
+use super::{
+    Budget, InspectService, Inspector, MAX_REPORT_BYTES, MAX_RESPONSE_BYTES, NODE_LOADS, by_node, encode, failures,
+};
 use crate::admin::fan_out::NodeError;
 use crate::admin::{head_to_proto, names};
 
 /// The state of an endpoint that fails its health check.
 const UNHEALTHY: &str = "unhealthy";
+/// The state of an endpoint that is ready according to Kubernetes, but at which the requests of a rule keep failing.
+const FAILING: &str = "failing";
+const READY: &str = "ready";
 
 /// A port of a Service that the request selects.
 struct Backend {
@@ -62,10 +67,17 @@ pub(super) fn report(inspector: &Inspector, request: &pb::ListEndpointsRequest) 
     });
     let (failing, healthy): (Vec<_>, Vec<_>) =
         known.partition(|(_, endpoint, unhealthy)| *unhealthy || endpoint.state.failures() > 0);
+    let failures = failures::of_node(context, &request.route).failures;
+    let failed_backends = BTreeSet::from_iter(failures.iter().filter(|it| it.count > 0).map(|it| &it.backend));
     let entries = failing.into_iter().chain(healthy).map(|(backend, endpoint, unhealthy)| pb::EndpointInfo {
         backend: backend.name.clone(),
         address: endpoint.address.to_string(),
-        state: if unhealthy { UNHEALTHY } else { "" }.to_owned(),
+        state: match unhealthy {
+            true => UNHEALTHY,
+            false if endpoint.state.failures() > 0 && failed_backends.contains(&backend.name) => FAILING,
+            false => "",
+        }
+        .to_owned(),
         loads: Vec::from_iter(endpoint.state.is_used().then(|| load(&endpoint.state))),
         ..Default::default()
     });
@@ -105,10 +117,19 @@ pub(super) async fn list(
     if !budget.take(listing.values().map(|(info, _)| info)) {
         return Err(Status::resource_exhausted("there are too many endpoints; select a namespace or a Service"));
     }
+    let mut suspects = BTreeSet::new();
     let mut reports = service.fan_out.ask_each(service.state.gateways(), NODE_LOADS, encode(&request));
     while let Some((node, report)) = reports.next().await {
-        if let Err(error) = report.and_then(|report| merge(&mut listing, &node, report, &mut budget)) {
+        if let Err(error) = report.and_then(|report| merge(&mut listing, &mut suspects, &node, report, &mut budget)) {
             missing.push(error.of(&node));
+        }
+    }
+    for suspect in &suspects {
+        if let Some((info, _)) = listing.get_mut(suspect)
+            && info.state == READY
+            && info.loads.iter().map(|load| u64::from(load.failures)).sum::<u64>() >= failures::FAILING_AFTER
+        {
+            FAILING.clone_into(&mut info.state);
         }
     }
     let listed = listing.into_values().filter(|(info, always)| *always || !info.loads.is_empty());
@@ -125,14 +146,16 @@ fn describe(backend: &str, ServingEndpoint { endpoint, zone, ready }: &ServingEn
         pod: endpoint.pod.as_deref().unwrap_or_default().to_owned(),
         node: endpoint.node.as_deref().unwrap_or_default().to_owned(),
         zone: zone.as_deref().unwrap_or_default().to_owned(),
-        state: if *ready { "ready" } else { "terminating" }.to_owned(),
+        state: if *ready { READY } else { "terminating" }.to_owned(),
         loads: Vec::new(),
     }
 }
 
-/// Adds a node's loads, as far as they fit. Endpoints that this peer does not list are ignored.
+/// Adds a node's loads, as far as they fit. Endpoints that this peer does not list are ignored. `suspects` gets those at
+/// which the node's last request of some rule has failed.
 fn merge(
     listing: &mut Listing,
+    suspects: &mut BTreeSet<(String, String)>,
     node: &NodeName,
     report: pb::ListEndpointsResponse,
     budget: &mut Budget,
@@ -141,6 +164,8 @@ fn merge(
         let Some((info, _)) = listing.get_mut(&(backend, address)) else { continue };
         if state == UNHEALTHY {
             info.state = state;
+        } else if state == FAILING {
+            suspects.insert((info.backend.clone(), info.address.clone()));
         }
         let Some(load) = loads.pop() else { continue };
         // An address that serves both TCP and UDP is reported twice. The first entry is kept, which fails if either does.

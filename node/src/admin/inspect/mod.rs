@@ -1,11 +1,13 @@
-//! The admin API's `Inspect`, `Nodes`, `Plaintext` and `Probes` services, and each peer's reports on its own node for them.
+//! The services of the admin API that ask every peer, such as `Inspect`, and each peer's reports on its own node for them.
 //!
 //! A module for each call has both sides: `report` runs on every node, and the called peer merges the results.
 
 mod certificates;
 mod diagnostics;
 mod endpoints;
+mod failures;
 mod gateways;
+mod log_level;
 mod nodes;
 mod plaintext;
 mod probes;
@@ -35,7 +37,9 @@ const NODE_CALLERS: &str = "node_callers";
 const NODE_CERTIFICATES: &str = "node_certificates";
 const NODE_CLOCK: &str = "node_clock";
 const NODE_DIAGNOSTICS: &str = "node_diagnostics";
+const NODE_FAILURES: &str = "node_failures";
 const NODE_LOADS: &str = "node_loads";
+const NODE_LOG_LEVEL: &str = "node_log_level";
 const NODE_SOCKETS: &str = "node_sockets";
 const NODE_STATUS: &str = "node_status";
 const NODE_TUNNELS: &str = "node_tunnels";
@@ -61,7 +65,15 @@ impl ForwardHandler for NodeReporter {
             NODE_CERTIFICATES => Box::pin(report(inspector, body, certificates::report)),
             NODE_CLOCK => Box::pin(std::future::ready(Ok(encode(&probes::clock())))),
             NODE_DIAGNOSTICS => Box::pin(report(inspector, body, diagnostics::report)),
+            NODE_FAILURES => Box::pin(report(inspector, body, failures::report)),
             NODE_LOADS => Box::pin(report(inspector, body, endpoints::report)),
+            NODE_LOG_LEVEL => {
+                let request = pb::SetLogLevelRequest::decode(body).map_err(|error| error.to_string());
+                let level = request.and_then(|request| inspector.state.log_level.apply(peer, &request));
+                Box::pin(std::future::ready(
+                    level.as_ref().map(encode).map_err(|why| ForwardError::Invalid(why.clone())),
+                ))
+            }
             NODE_SOCKETS => Box::pin(report(inspector, body, gateways::report)),
             NODE_STATUS => Box::pin(report(inspector, body, nodes::report)),
             NODE_TUNNELS => Box::pin(report(inspector, body, tunnels::report)),
@@ -79,7 +91,7 @@ impl ForwardHandler for NodeReporter {
     }
 }
 
-/// Builds a report on a blocking thread, because a large one would delay replication and gossip.
+/// Builds a report on a blocking thread, because a large one would delay replication.
 async fn report<Q: Message + Default + 'static, R: Message + 'static>(
     inspector: Arc<Inspector>,
     body: Bytes,

@@ -12,6 +12,7 @@ use meshgate_runtime::handover::Handover;
 use meshgate_runtime::telemetry::Telemetry;
 use tokio::sync::{Semaphore, watch};
 
+use super::log_level::LogLevel;
 use crate::admin::certificates::CertificateInventory;
 use crate::admin::edits::EditLog;
 use crate::admin::mesh_health::{self, PeersUp};
@@ -28,6 +29,7 @@ pub(crate) struct NodeState {
     pub(in crate::admin) certificates: CertificateInventory,
     pub(in crate::admin) edits: EditLog,
     pub(in crate::admin) peers_up: watch::Sender<PeersUp>,
+    pub(super) log_level: LogLevel,
 }
 
 impl NodeState {
@@ -44,10 +46,11 @@ impl NodeState {
             certificates: CertificateInventory::new(identity, workloads),
             edits: EditLog::new(),
             peers_up: watch::Sender::default(),
+            log_level: LogLevel::default(),
         })
     }
 
-    /// Follows the peers' health and the leader's revisions until the process ends.
+    /// Follows the peers' health, the leader's revisions and the temporary log level until the process ends.
     pub(crate) async fn run(self: Arc<Self>, handover: Handover, drain: Drain) {
         let (node, members) = (self.context.node.clone(), self.context.members.clone());
         let health = mesh_health::follow(node, members, &self.peers_up, handover, drain.clone());
@@ -56,7 +59,7 @@ impl NodeState {
                 self.edits.follow(reconciler, drain.clone()).await;
             }
         };
-        tokio::join!(health, edits);
+        tokio::join!(health, edits, self.log_level.expire(drain.clone()));
     }
 
     /// The latest revisions, if this process is the leader.

@@ -63,7 +63,9 @@ impl TrafficSource for LocalTraffic {
     fn open_detailed(&self, asker: &NodeName, request: DetailedWatchRequest) -> Result<DetailedWatchStream, Status> {
         let (view, responses) = match request.base.and_then(|base| base.view) {
             Some(View::Tap(tap)) => {
-                let filter = TapFilter::parse(&tap.filter.unwrap_or_default()).map_err(Status::invalid_argument)?;
+                let filter = TapFilter::parse(&tap.filter.unwrap_or_default());
+                let filter =
+                    filter.and_then(|it| it.with_outcome(&request.outcome_filter)).map_err(Status::invalid_argument)?;
                 ("tap", self.watch.tap(filter.for_viewer(&asker.0), tap.max_rate).map(events))
             }
             Some(View::Top(top)) => {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream, SelectAll};
 use futures_util::{Stream, StreamExt, TryStreamExt};
+use meshgate_core::snapshot::feature;
 use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_proto::observe::{DetailedWatchRequest, DetailedWatchResponse};
@@ -99,6 +100,10 @@ impl Peers {
             }
             if !member.alive {
                 (peer.starting, peer.problem) = (false, Some(NodeError::Dead));
+                continue;
+            }
+            if !self.request.outcome_filter.is_empty() && !members.supports(member, feature::TAP_OUTCOME_FILTER) {
+                (peer.starting, peer.problem) = (false, Some(NodeError::Older));
                 continue;
             }
             peer.retry_at = None;

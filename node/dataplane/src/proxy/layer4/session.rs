@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meshgate_ambient::peer::CapturedPod;
 use meshgate_core::balance::choose_backend;
-use meshgate_core::snapshot::{BackendTarget, ExternalTarget, Key, Kind, Protocol};
+use meshgate_core::snapshot::{BackendTarget, ExternalTarget, Key, Kind, Protocol, Transport};
 use meshgate_core::table::AdmittedTraffic;
 use meshgate_core::table::{Layer4Match, OwnedMatch, ServicePort, Table};
 use meshgate_http::relay::{self, End, IDLE, Outcome, Portability, RelayError, RelayedBytes};
@@ -26,6 +26,7 @@ use crate::proxy::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of,
 use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
 use crate::proxy::telemetry::metrics::ZoneCounters;
 use crate::proxy::telemetry::metrics::{OK, Via, backend_name};
+use crate::proxy::telemetry::route_failures::Ending;
 use crate::proxy::telemetry::stream_metrics::StreamLabels;
 use crate::proxy::telemetry::watch::{Observation, Stage};
 use crate::proxy::telemetry::workload_metrics::{WorkloadConnection, WorkloadMetrics};
@@ -319,6 +320,9 @@ impl Layer4Session {
         self.stats.active = Some(active);
         self.counted = self.count_for_workload(OK);
         self.stats.observe(&self.local, &self.info, Stage::Opened);
+        if self.info.protocol.transport() == Transport::Tcp {
+            self.stats.record_health(&self.local, OK);
+        }
     }
 
     fn count_for_workload(&self, reason: &'static str) -> Option<WorkloadConnection> {
@@ -376,6 +380,10 @@ impl SessionStats {
     fn end(&mut self, local: &LocalState, info: &SessionInfo) {
         let context = local.context();
         self.observe(local, info, if self.connected == 0 { Stage::NeverOpened } else { Stage::Closed });
+        // A connection has succeeded once it is open, but a flow learns of a closed port only later.
+        if self.connected == 0 || info.protocol.transport() == Transport::Udp {
+            self.record_health(local, if self.reason == "idle" { OK } else { self.reason });
+        }
         let gateway = gateway_name(&info.gateway);
         if context.access_log.on() {
             context.access_log.write_selected(
@@ -393,6 +401,11 @@ impl SessionStats {
         if let Some(active) = self.active.take() {
             active.dec();
         }
+    }
+
+    fn record_health(&self, local: &LocalState, reason: &'static str) {
+        let end = Ending { status: 0, reason, failed: !BENIGN_REASONS.contains(&reason), backend: self.backend_index };
+        self.rule.iter().for_each(|rule| local.context().metrics.failures.record(&rule.matched(), &end));
     }
 
     /// Passes the session to tap and top, if one is open.

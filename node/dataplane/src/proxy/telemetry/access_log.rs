@@ -11,6 +11,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meshgate_core::snapshot::Key;
 use meshgate_core::table::{Denial, Table};
+use meshgate_core::traffic_filter::{Outcome, OutcomeFilter};
 use meshgate_identity::ClientCertificate;
 use meshgate_runtime::telemetry::escape_controls;
 use meshgate_tunnel::StreamIdCell;
@@ -21,6 +22,7 @@ use prometheus_client::registry::Registry;
 use serde::ser::SerializeMap as _;
 use serde::{Serialize, Serializer};
 
+use super::log_file::{LogFile, Output};
 use super::log_selection::Selection;
 use crate::proxy::origin::is_captured;
 use crate::proxy::reason::{DENIED_BY_PEER, REVOKED};
@@ -53,8 +55,16 @@ pub enum AccessLogTarget {
 /// The sending side of the log. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct AccessLog {
-    queue: Option<SyncSender<Line>>,
+    queue: Option<SyncSender<Message>>,
     dropped: Arc<AtomicU64>,
+    filter: Option<Arc<OutcomeFilter>>,
+}
+
+/// What the writer is asked to do.
+#[derive(Debug)]
+enum Message {
+    Write(Line),
+    Reopen,
 }
 
 /// A line that waits for the writer.
@@ -62,7 +72,8 @@ pub struct AccessLog {
 struct Line {
     #[serde(flatten)]
     record: Box<Record>,
-    /// The policy that has decided, as `namespace/name`.
+    /// The policy whose rule allowed or denied the traffic, as `namespace/name`. If no rule matched, the first of those
+    /// that select the pod or Gateway. A NetworkPolicy is named only if it denies.
     policy_name: Option<String>,
     #[serde(skip)]
     selection: Option<Box<Selection>>,
@@ -70,107 +81,126 @@ struct Line {
 
 /// The receiving side of the log. Its owner runs it on a dedicated thread.
 pub struct AccessLogWriter {
-    queue: Receiver<Line>,
-    output: Box<dyn Write + Send>,
+    queue: Receiver<Message>,
+    output: Output,
 }
 
 /// One line of the access log: an HTTP request, a TCP or TLS connection, or a UDP flow.
+///
+/// The comments of its fields are written for users, because the reference is generated from them.
 #[derive(Clone, Debug, Serialize)]
 pub struct Record {
-    /// Unix time in seconds, with microseconds: when an HTTP request arrived, or when a connection or flow ended.
+    /// Unix time in seconds, with microseconds. For a request, the time at which its headers arrived. For a connection
+    /// or flow, the time at which it ended.
     pub ts: f64,
-    /// The kind of traffic: `http`, `tcp`, `tls` or `udp`.
+    /// `http`, `tcp`, `tls` or `udp`.
     pub kind: &'static str,
-    /// The node that served the client and wrote this line.
+    /// Node of the peer that wrote the line.
     pub node: Arc<str>,
-    /// `gateway` for traffic to a Gateway, or `source` for traffic that was captured from a pod on this node.
+    /// `gateway` for traffic through a Gateway, `source` for captured traffic from a pod.
     pub reporter: &'static str,
-    /// The Gateway as `namespace/name`. For captured traffic, the Service that the client dialled.
+    /// Gateway as `namespace/name`. For captured traffic, the Service that the client called.
     pub gateway: String,
-    /// The name of the listener.
+    /// Name of the listener.
     pub listener: String,
-    /// The matching route as `namespace/name`. Empty if no route matched.
+    /// Matching route or Ingress, as `namespace/name`. Empty if none matched.
     pub route: String,
-    /// The index of the matching rule in the route, from 0.
+    /// Index of the matching rule, from 0.
     pub rule: Option<usize>,
-    /// The chosen backend Service as `namespace/name:port`, or `invalid` if it does not resolve.
+    /// Chosen Service and port, as `namespace/name:port`, or `invalid` if the reference does not resolve.
     pub backend: Option<String>,
-    /// The HTTP method. Empty for connections and flows.
+    /// HTTP method.
     pub method: String,
-    /// The requested host. Empty for connections and flows.
+    /// Requested host.
     pub host: String,
-    /// The normalized path before any rewrite. The query is left out because it may contain secrets.
+    /// Requested path, normalized and before any rewrite. The query is left out, because it may contain secrets.
     pub path: String,
-    /// The HTTP status. 0 if the client left before the response, and for connections and flows.
+    /// HTTP status of the response. 0 if the client left before there was one, and for connections and flows.
     pub status: u16,
-    /// Microseconds from the request head to the end of the response, or the lifetime of a connection or flow.
+    /// Microseconds from the request headers to the end of the response. For a connection or flow, its time in this
+    /// process. After an upgrade, the next process logs the remaining time and bytes.
     pub dur_us: u64,
-    /// Microseconds spent in the proxy until the response head, excluding the time spent waiting for backends.
+    /// The part of `ttfb_us` spent in meshgate, not waiting for backends.
     pub proxy_us: u64,
-    /// Microseconds spent waiting for response heads from backends, over all attempts. For a connection or flow, the
-    /// time to reach a pod.
+    /// Microseconds spent waiting for response headers from backends, over all attempts. For a connection or flow, the
+    /// time to reach the pod.
     pub upstream_us: u64,
-    /// Microseconds from the request head to the response head. For a connection or flow, the time to reach a pod.
+    /// Microseconds from the request headers to the response headers. For a connection or flow, the time to reach the
+    /// pod.
     pub ttfb_us: u64,
-    /// Bytes of the request body that were read, or bytes from the client on a connection or flow.
+    /// Bytes read of the request body. For a connection or flow, all bytes from the client.
     pub req_bytes: BodyBytes,
-    /// Bytes of the response body, or bytes to the client on a connection or flow.
+    /// Bytes of the response body. For a connection or flow, all bytes to the client.
     pub resp_bytes: u64,
-    /// The number of retries after the first attempt.
+    /// Attempts after the first.
     pub retries: u32,
-    /// The client's IP address, as reported by trusted proxies if there are any.
+    /// Client address. Behind a [trusted proxy](../guides/addresses.md#preserve-client-addresses), the address that the
+    /// proxy reports.
     pub src_ip: IpAddr,
-    /// The client's pod as `namespace/name`, if the client is a known pod.
+    /// Client's pod as `namespace/name`, if known.
     pub src_pod: Option<String>,
-    /// The service account of the client's pod as `namespace/name`. This is its mesh identity.
+    /// Service account of the client's pod, as `namespace/name`. This is its identity in the mesh.
     pub src_workload: Option<String>,
-    /// The client's certificate, if the listener verified one.
+    /// Client certificate, if the listener verified one. It has the `subject`, the first eight alternative `names` (DNS
+    /// names, URIs and email addresses), and the `sha256` of its DER encoding in hexadecimal.
     pub client_cert: Option<Arc<ClientCertificate>>,
-    /// The address and port of the last endpoint that was tried.
+    /// Address and port of the last endpoint that was tried.
     pub dst: Option<SocketAddr>,
-    /// The endpoint's pod.
+    /// The name of the endpoint's pod, without its namespace.
     pub dst_pod: Option<Arc<str>>,
-    /// The service account of the endpoint's pod as `namespace/name`, if known.
+    /// Service account of the endpoint's pod, as `namespace/name`, if known.
     pub dst_workload: Option<String>,
     /// The endpoint's node.
     pub dst_node: Option<Arc<str>>,
-    /// How the endpoint was reached: `local` (on this node), `tunnel`, `direct` (its node has no peer) or `fallback`
-    /// (directly, because its peer is unavailable).
+    /// `local` for a pod on this node, `tunnel` for one reached through its node's peer, `direct` if its node has no
+    /// peer, `fallback` if that peer is down.
     pub via: Option<&'static str>,
-    /// The tunnel connection (`conn`) and stream (`stream`) that carried the traffic. The other node uses the same IDs.
+    /// The tunnel stream that carried the traffic: the ID of its connection (`conn`) and its number (`stream`). The
+    /// other peer's debug log has these IDs too. Null for traffic that began in an earlier process.
     #[serde(serialize_with = "stream")]
     pub tunnel: Option<StreamIdCell>,
-    /// The client's protocol: `HTTP/1.1`, `HTTP/2.0` or `HTTP/3.0`. For a connection or flow, the listener's protocol.
+    /// `HTTP/1.1`, `HTTP/2.0` or `HTTP/3.0`. For a connection or flow, `TCP`, `TLS` or `UDP`.
     pub protocol: &'static str,
-    /// The TLS version, if TLS is terminated here.
+    /// `1.2` or `1.3`, if meshgate terminated TLS.
     pub tls_version: Option<&'static str>,
-    /// The server name (SNI) of the TLS handshake.
+    /// Server name in the client's TLS handshake.
     pub sni: Option<String>,
-    /// `ok`, or the cause of the failure or local reply.
+    /// `ok` or another [reason](reasons.md).
     pub reason: &'static str,
     /// The log level and the policy decision.
     #[serde(flatten)]
     pub judged: LogOutcome,
-    /// The epoch of the routing table that was used.
+    /// Epoch of the configuration that routed the traffic.
     pub epoch: u64,
-    /// The revision of the routing table that was used.
+    /// Revision of the configuration that routed the traffic.
     pub rev: u64,
-    /// The trace ID from the request's `traceparent` header (W3C Trace Context).
+    /// W3C trace ID of the request.
     pub trace_id: Option<String>,
-    /// The parent span ID that was sent to the backend: the proxy's own span if it recorded one, else the client's.
+    /// Parent span ID that the backend received: meshgate's span if it created one, otherwise the client's.
     pub span_id: Option<String>,
     /// The `User-Agent` header.
     pub user_agent: Option<String>,
 }
 
+impl Record {
+    fn outcome(&self) -> Outcome<'_> {
+        let mut outcome = Outcome::default();
+        outcome.status = self.status;
+        outcome.level = self.judged.level;
+        outcome.method = &self.method;
+        outcome.duration = Duration::from_micros(self.dur_us);
+        outcome
+    }
+}
+
 /// The outcome of a request, as fields that are easy to filter by.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct LogOutcome {
-    /// `error` if the mesh or a backend failed, `warn` if a policy denied the traffic, else `info`.
+    /// `error` if meshgate or a backend failed, `warn` if a policy denied the traffic, otherwise `info`.
     pub level: &'static str,
-    /// The policy decision: `allowed` or `denied`.
+    /// `denied` if a NetworkPolicy or AuthorizationPolicy check failed, otherwise `allowed`.
     pub decision: &'static str,
-    /// The kind of policy that denied the traffic, if this peer knows it.
+    /// Kind of the policy that denied the traffic, if this peer knows it: `NetworkPolicy` or `AuthorizationPolicy`.
     pub policy: Option<&'static str>,
 }
 
@@ -240,19 +270,35 @@ impl AccessLog {
     /// # Errors
     /// The file cannot be opened.
     pub fn open(target: &AccessLogTarget) -> io::Result<(AccessLog, Option<AccessLogWriter>)> {
-        let output: Box<dyn Write + Send> = match target {
+        let output = match target {
             AccessLogTarget::Off => return Ok((AccessLog::default(), None)),
-            AccessLogTarget::Stderr => Box::new(io::stderr()),
-            AccessLogTarget::File(path) => Box::new(std::fs::OpenOptions::new().create(true).append(true).open(path)?),
+            AccessLogTarget::Stderr => Output::Stream(Box::new(io::stderr())),
+            AccessLogTarget::File(path) => Output::File(LogFile::open(path)?),
         };
-        let (log, writer) = AccessLog::to(output);
+        let (log, writer) = AccessLog::to_output(output);
         Ok((log, Some(writer)))
     }
 
     /// Creates a log that goes to `output`.
     pub fn to(output: Box<dyn Write + Send>) -> (AccessLog, AccessLogWriter) {
+        AccessLog::to_output(Output::Stream(output))
+    }
+
+    fn to_output(output: Output) -> (AccessLog, AccessLogWriter) {
         let (sender, queue) = sync_channel(QUEUE);
-        (AccessLog { queue: Some(sender), dropped: Arc::default() }, AccessLogWriter { queue, output })
+        (AccessLog { queue: Some(sender), ..AccessLog::default() }, AccessLogWriter { queue, output })
+    }
+
+    /// Keeps only the lines that `filter` matches.
+    #[must_use]
+    pub fn with_filter(self, filter: Option<OutcomeFilter>) -> Self {
+        AccessLog { filter: filter.map(Arc::new), ..self }
+    }
+
+    /// Makes the writer open the log's path again, after the lines that are queued, if its file has been moved.
+    pub fn reopen(&self) {
+        // With a full queue the writer is busy, and then it notices a moved file by itself.
+        let _ = self.queue.as_ref().map(|queue| queue.try_send(Message::Reopen));
     }
 
     /// Whether the log is enabled.
@@ -265,16 +311,19 @@ impl AccessLog {
         self.write_selected(record, None, None);
     }
 
-    /// The same with the policy that has decided, and perhaps only some fields.
+    /// Like [`AccessLog::write`], with the policy that has decided, and perhaps only some fields.
     pub(crate) fn write_selected(
         &self,
         record: Box<Record>,
         policy: Option<Arc<Key>>,
         selection: Option<Box<Selection>>,
     ) {
+        if self.filter.as_ref().is_some_and(|filter| !filter.matches(&record.outcome(), rand::random)) {
+            return;
+        }
         let policy_name = policy.map(|policy| format!("{}/{}", policy.namespace, policy.name));
         if let Some(queue) = &self.queue
-            && queue.try_send(Line { record, policy_name, selection }).is_err()
+            && queue.try_send(Message::Write(Line { record, policy_name, selection })).is_err()
         {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -309,13 +358,23 @@ impl AccessLogWriter {
     pub fn run(self) {
         let mut output = BufWriter::with_capacity(WRITE_BYTES, self.output);
         while let Ok(first) = self.queue.recv() {
-            write_line(&mut output, &first);
-            while let Ok(line) = self.queue.try_recv() {
-                write_line(&mut output, &line);
+            output.get_mut().follow_path(false);
+            let mut taken = 0;
+            for message in std::iter::once(first).chain(self.queue.try_iter()).take(QUEUE) {
+                taken += 1;
+                match message {
+                    Message::Write(line) => write_line(&mut output, &line),
+                    Message::Reopen => {
+                        let _ = output.flush();
+                        output.get_mut().follow_path(true);
+                    }
+                }
             }
             // Ignore errors: a full disk must only lose lines.
             let _ = output.flush();
-            std::thread::sleep(WRITE_INTERVAL);
+            if taken < QUEUE {
+                std::thread::sleep(WRITE_INTERVAL);
+            }
         }
     }
 }

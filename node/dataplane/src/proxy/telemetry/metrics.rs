@@ -26,6 +26,7 @@ use prometheus_client::registry::Registry;
 use super::backend_log::{BackendId, BackendLog, status_reason};
 use super::latency::Latency;
 use super::mesh_metrics::CallerMetrics;
+use super::route_failures::{Ending, RouteFailures};
 use super::stream_metrics::StreamMetrics;
 use super::workload_metrics::WorkloadMetrics;
 
@@ -216,6 +217,7 @@ pub struct ProxyMetrics {
     pub(crate) client_limits: ClientLimits,
     /// Logs backends that fail and recover.
     pub(crate) backends: Arc<BackendLog>,
+    pub(crate) failures: RouteFailures,
     picked: [Counter; 4],
     total: Sums,
     /// See [`ProxyMetrics::group`].
@@ -302,6 +304,7 @@ impl ProxyMetrics {
         let duration = "Duration of HTTP requests, from the request head to the end of the response";
         let ejections = "Temporary ejections of endpoints from load balancing after consecutive failures";
         let metrics = ProxyMetrics {
+            failures: RouteFailures::new(),
             requests: limits.family(registry, "meshgate_http_requests", "Finished HTTP requests", MAX_REQUEST_SERIES),
             durations: limits.family(registry, "meshgate_http_request_duration_seconds", duration, MAX_DURATION_SERIES),
             routes: RouteMetrics::register(registry, &limits),
@@ -396,6 +399,11 @@ impl ProxyMetrics {
         self.retries.get_or_create(&RetryLabels { reason, outcome }).inc();
     }
 
+    /// The rules of the `wanted` routes that have failed recently on this peer. `missing` is empty if those are all.
+    pub fn route_failures(&self, wanted: &dyn Fn(&Key) -> bool) -> meshgate_proto::admin::ListRouteFailuresResponse {
+        self.failures.report(wanted)
+    }
+
     /// Counts a request from another peer.
     pub fn hosted(&self) {
         self.total.hosted.fetch_add(1, Ordering::Relaxed);
@@ -423,6 +431,8 @@ impl ProxyMetrics {
             Some(status) => self.backends.failed(backend(), status_reason(status)),
             None => self.backends.finished(end.reason, backend),
         }
+        let status = end.status.map_or(0, |status| status.as_u16());
+        self.failures.record(rule, &Ending { status, reason: end.reason, failed: end.failed, backend: end.backend });
         self.finished(end);
     }
 

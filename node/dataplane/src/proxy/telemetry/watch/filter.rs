@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::table::Table;
+use meshgate_core::traffic_filter::{OutcomeFilter, status_range};
 use meshgate_proto::admin as pb;
 
 use super::observation::Observation;
@@ -30,6 +31,7 @@ pub struct TapFilter {
     path: Option<String>,
     source: Option<Party>,
     destination: Option<Party>,
+    outcome: Option<OutcomeFilter>,
 }
 
 #[derive(Clone, Debug)]
@@ -63,10 +65,11 @@ impl TapFilter {
             |text: &str| text.split_once('/').map(|(namespace, name)| (namespace.to_owned(), name.to_owned()));
         Ok(TapFilter {
             viewer: None,
+            outcome: None,
             route_kind: condition("route kind", &filter.route_kind, |kind| Some(kind.to_owned()), "a kind")?,
             rule: filter.rule.map(|rule| rule as usize),
             gateway: condition("gateway", &filter.gateway, gateway, "NAMESPACE/NAME")?,
-            status: condition("status", &filter.status, status, "a code such as 503 or a class such as 5xx")?,
+            status: condition("status", &filter.status, status_range, "a code such as 503 or a class such as 5xx")?,
             namespace: condition("namespace", &filter.namespace, namespace, "a name without a slash")?,
             route: condition("route", &filter.route, route, "NAME or NAMESPACE/NAME")?,
             host: condition("host", &filter.host, host, "a name without a port, such as example.com or *.example.com")?,
@@ -74,6 +77,14 @@ impl TapFilter {
             source: condition("source", &filter.source, party, parties)?,
             destination: condition("destination", &filter.destination, party, parties)?,
         })
+    }
+
+    /// Adds a filter in the syntax of the access log's, unless `text` is empty.
+    ///
+    /// # Errors
+    /// Returns a message for the user that names the invalid condition.
+    pub fn with_outcome(self, text: &str) -> Result<Self, String> {
+        Ok(TapFilter { outcome: (!text.is_empty()).then(|| text.parse()).transpose()?, ..self })
     }
 
     /// Leaves out the traffic of Gateways that the viewer's node does not serve.
@@ -102,6 +113,7 @@ impl TapFilter {
             && self.path.as_ref().is_none_or(|prefix| seen.path.starts_with(prefix.as_str()))
             && self.source.as_ref().is_none_or(|source| source.has_address(seen.client, table))
             && self.destination.as_ref().is_none_or(|destination| destination.is_destination(seen, table))
+            && self.outcome.as_ref().is_none_or(|filter| filter.matches(&seen.outcome(), rand::random))
     }
 }
 
@@ -111,17 +123,6 @@ fn condition<T>(field: &str, text: &str, parse: impl Fn(&str) -> Option<T>, form
         0 => Ok(None),
         1..=MAX_CONDITION => parse(text).map(Some).ok_or_else(|| format!("invalid {field} {text:?}: expected {forms}")),
         _ => Err(format!("invalid {field}: longer than {MAX_CONDITION} bytes")),
-    }
-}
-
-fn status(text: &str) -> Option<RangeInclusive<u16>> {
-    match *text.as_bytes() {
-        [class @ b'1'..=b'5', b'x' | b'X', b'x' | b'X'] => {
-            let first = u16::from(class - b'0') * 100;
-            Some(first..=first + 99)
-        }
-        [b'1'..=b'9', _, _] => text.parse().ok().map(|code| code..=code),
-        _ => None,
     }
 }
 

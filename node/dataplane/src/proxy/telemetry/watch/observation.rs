@@ -6,10 +6,11 @@ use std::time::{Duration, SystemTime};
 
 use meshgate_core::snapshot::{Backend, BackendTarget, Key, Kind};
 use meshgate_core::table::{Denial, OwnedMatch, Table};
+use meshgate_core::traffic_filter::Outcome;
 use meshgate_proto::admin as pb;
 
 use crate::proxy::reason::{DENIED_BY_PEER, DIRECT_RESPONSE};
-use crate::proxy::telemetry::access_log::{pod_of, reporter, text, timestamp};
+use crate::proxy::telemetry::access_log::{LogOutcome, pod_of, reporter, text, timestamp};
 use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
 use crate::proxy::telemetry::metrics::{Via, backend_name};
 
@@ -104,6 +105,16 @@ impl Observation<'_> {
         outcomes.local = u64::from(via == Some(Via::Local));
         outcomes.direct = u64::from(matches!(via, Some(Via::Direct | Via::Fallback)));
         outcomes
+    }
+
+    /// What the filter of the access log tests.
+    pub(super) fn outcome(&self) -> Outcome<'_> {
+        let mut outcome = Outcome::default();
+        outcome.status = self.status;
+        outcome.level = LogOutcome::by(self.reason, self.failed).level;
+        outcome.method = self.method;
+        outcome.duration = Duration::from_nanos(self.duration);
+        outcome
     }
 
     pub(super) fn route(&self) -> Option<&Key> {
