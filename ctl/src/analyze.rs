@@ -1,6 +1,7 @@
 //! `meshctl analyze`: lists the findings of a running mesh or of manifests in files.
 
 pub mod file_errors;
+pub mod grouped;
 pub mod not_in_effect;
 
 use std::collections::BTreeSet;
@@ -12,6 +13,7 @@ use meshgate_core::compile::codes::{AUTHORIZATION_UNUSED, CLASS_NOT_FOUND, NO_IN
 use meshgate_proto::admin::ListFindingsRequest;
 
 use self::file_errors::{is_file_error, once_per_file};
+use self::grouped::{Group, grouped};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::describe::client;
 use crate::failure::{Failure, Outcome};
@@ -44,6 +46,9 @@ pub struct Args {
     #[command(flatten)]
     watch: Watch,
 }
+
+/// Begins the line of a finding that follows from the one above it.
+pub const EFFECT: &str = "  ->";
 
 /// How long other subcommands wait for the leader's findings.
 const LEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
@@ -202,15 +207,15 @@ fn sort(findings: &mut [Finding]) {
 impl Listing for Report {
     fn view(&self, screen: &Screen) -> View {
         let findings = &self.found.findings;
-        let row = |finding| Row::new(object(finding), sentence(finding), line(finding));
-        let mut view = View { table: Table::text(), rows: findings.iter().map(row).collect(), notes: Vec::new() };
+        let groups = grouped(findings);
+        let mut view = View { table: Table::text(), rows: groups.iter().flat_map(rows).collect(), notes: Vec::new() };
         if screen.format == Format::Name {
             view.notes.extend(findings.iter().filter(|finding| finding.object.kind.is_empty()).map(sentence));
         } else if findings.is_empty() {
             view.rows.push(Row { cells: vec![Cell::new("No findings.", Tint::Good)], ..Row::default() });
         } else {
-            let errors = findings.iter().filter(|finding| finding.severity == "error").count();
-            let warnings = findings.len() - errors;
+            let errors = groups.iter().filter(|group| group.has_error()).count();
+            let warnings = groups.len() - errors;
             view.notes.push(format!("{}, {}.", human::count(errors, "error"), human::count(warnings, "warning")));
         }
         view.notes.extend(self.namespace_note.clone());
@@ -226,6 +231,17 @@ impl Listing for Report {
             FailOn::Never => false,
         }))
     }
+}
+
+/// The line of a cause, and an indented one for each of its effects.
+fn rows(group: &Group<'_>) -> Vec<Row> {
+    let row = |finding: &Finding, cells| Row::new(object(finding), sentence(finding), cells);
+    let effects = group.effects.iter().map(|effect| {
+        let mut cells = line(effect);
+        cells[0] = plain(format!("{EFFECT} {}", effect.severity));
+        row(effect, cells)
+    });
+    std::iter::once(row(group.cause, line(group.cause))).chain(effects).collect()
 }
 
 /// The reference to a finding's object; empty if it has none.

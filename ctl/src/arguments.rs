@@ -7,7 +7,8 @@ use clap::{Arg, Command};
 use crate::kinds;
 
 /// Rewrites a command line, which starts with the program's name, into the form that `root` parses.
-pub fn normalize(root: &Command, mut words: impl Iterator<Item = OsString>) -> Vec<OsString> {
+pub fn normalize(root: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    let mut words = Vec::from_iter(words).into_iter();
     let mut line = Vec::from_iter(words.next());
     let mut rest = Vec::new();
     let mut command = root;
@@ -22,6 +23,14 @@ pub fn normalize(root: &Command, mut words: impl Iterator<Item = OsString>) -> V
             }
         } else if text == "get" {
             follows_get = true;
+        } else if follows_get
+            && command.find_subcommand(&text).is_none()
+            && !has_name(root, words.as_slice())
+            && let Some(listing) = listing_of(&text)
+            && let Some(subcommand) = command.find_subcommand(listing[0])
+        {
+            line.extend(listing.into_iter().map(OsString::from));
+            command = subcommand;
         } else if follows_get
             && command.find_subcommand(&text).is_none()
             && text.split('/').next().and_then(kinds::find).is_some()
@@ -52,6 +61,32 @@ pub fn normalize(root: &Command, mut words: impl Iterator<Item = OsString>) -> V
     }
     line.extend(rest);
     line
+}
+
+/// The subcommand, with its flags, that lists the objects of a kind.
+fn listing_of(text: &str) -> Option<Vec<&'static str>> {
+    let kind = kinds::find(text).filter(|_| !text.contains('/'))?;
+    match kind.name() {
+        name if kinds::ROUTE_KINDS.contains(&name) => Some(vec!["routes", "--kind", name]),
+        "Gateway" | "IngressClass" => Some(vec!["gateways"]),
+        "Service" | "EndpointSlice" => Some(vec!["endpoints"]),
+        _ => kind.is_policy().then(|| vec!["policies"]),
+    }
+}
+
+/// Whether one of the words after `get KIND` is the name of an object, and not a flag or its value.
+fn has_name(root: &Command, words: &[OsString]) -> bool {
+    let flags = || root.get_subcommands().chain([root]).flat_map(Command::get_arguments);
+    let mut words = words.iter().map(|word| word.to_string_lossy());
+    while let Some(word) = words.next() {
+        if !word.starts_with('-') {
+            return true;
+        }
+        if flags().any(|flag| is_followed_by_value(flag, &word)) {
+            words.next();
+        }
+    }
+    false
 }
 
 fn is_namespace(word: &OsString) -> bool {

@@ -9,11 +9,11 @@ Exit codes:
   0  success
   1  a problem was found (rejected, divergent, not found, ...)
   2  usage error
-  3  no peer could be reached, or it could not complete the request
+  3  no peer could be reached, it could not complete the request, or a check could not run
   4  timeout
 
-meshctl is read-only. It queries a peer's admin API; only `migrate`, `doctor` and `bug-report` read
-the Kubernetes API.
+meshctl changes nothing, except that `log-level` changes what peers log. It queries a peer's admin API;
+only `migrate`, `doctor` and `bug-report` read the Kubernetes API.
 
 Without --server, meshctl tries unix:/run/meshgate/admin.sock, 127.0.0.1:15000 and the demo's peers.
 If none responds, it connects to a meshgate pod through `kubectl port-forward`, or for live traffic
@@ -53,7 +53,7 @@ pub enum Verb {
     Top(crate::top::Args),
     /// Open a read-only web page of routes, traffic, nodes and edits
     Dashboard(crate::dashboard::Args),
-    /// Show the status that a request would get, and which route would serve it
+    /// Show the status that a request would get, and which route would serve it; or what a finding code means
     Explain(crate::explain::Args),
     /// Compare two configurations by what happens to requests
     Diff(crate::diff::Args),
@@ -78,6 +78,8 @@ pub enum Verb {
     BugReport(crate::bug_report::Args),
     /// Report what a move from ingress-nginx or to the Gateway API takes, and write the manifests for it
     Migrate(crate::migrate::Args),
+    /// Show the peers' log level, or change it for a while
+    LogLevel(crate::log_level::Args),
     /// Show a summary of one peer
     Status,
     /// Print the versions of meshctl and of the peers

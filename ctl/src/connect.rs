@@ -36,8 +36,8 @@ const DEFAULT_ADDRESSES: [&str; 4] = ["127.0.0.1:15000", "127.1.0.1:15000", "127
 const CONNECT: Duration = Duration::from_secs(3);
 /// Timeout for one peer's response, after which the next peer is tried.
 pub const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for a peer that asks the others first, and may have to give up on some.
-const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout for the response of a peer that asks the others first, and may have to give up on some.
+pub const GATHER_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum response size, enough for 100,000 routes.
 pub const MAX_RESPONSE_SIZE: usize = 64 << 20;
 /// The HTTP/2 flow-control window, large enough for several thousand routes without a window update.

@@ -7,18 +7,20 @@ use std::collections::BTreeSet;
 use meshgate_api::nearest_name;
 use meshgate_proto::admin::{
     DescribeObjectRequest, DescribeObjectResponse, ListEndpointsRequest, ListFindingsRequest, ListGatewaysRequest,
-    ListRoutesRequest, ObjectDetail,
+    ListRouteFailuresResponse, ListRoutesRequest, MissingNode, ObjectDetail,
 };
 use serde::Serialize;
 
 use crate::analyze::{file_errors, finding_text};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
+use crate::human;
 use crate::kinds::{self, Object};
 use crate::listing::Listing;
-use crate::missing::MissingReporter;
+use crate::missing::{Missing, MissingReporter};
 use crate::output::{Endpoints, Finding, Gateways, ObjectRef, Routes};
 use crate::policies::{Policies, REJECTED, repeats_finding, state_cell};
+use crate::route_failures::{self, RouteFailure};
 use crate::screen::{Screen, note};
 use crate::table::{clean, plain};
 
@@ -38,7 +40,7 @@ pub struct Args {
     namespace: Option<String>,
 }
 
-/// The document of `meshctl describe`. Its last three fields are the documents of those subcommands, limited to the
+/// The document of `meshctl describe`. `gateways`, `routes` and `endpoints` are the documents of those subcommands, limited to the
 /// object, or `null` if they do not cover its kind.
 #[derive(Serialize)]
 struct Description {
@@ -53,6 +55,9 @@ struct Description {
     gateways: Option<Gateways>,
     routes: Option<Routes>,
     endpoints: Option<Endpoints>,
+    /// The rules of a route, or those that lead to a Service, whose latest requests have failed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    failures: Vec<RouteFailure>,
 }
 
 impl Description {
@@ -63,6 +68,10 @@ impl Description {
         }
         // The reason of an active route says why some of its requests fail. That of a pod only says how it is known.
         let mut problems = Vec::from_iter(self.reason.clone().filter(|_| self.object.kind != "Pod"));
+        let failing = Vec::from_iter(self.failures.iter().filter(|it| it.is_failing).map(|it| it.rule.as_str()));
+        if problems.is_empty() && !failing.is_empty() {
+            problems.push(format!("all recent requests of {} have failed", human::some_of(&failing)));
+        }
         if problems.is_empty() {
             let backends = self.endpoints.iter().flat_map(unready_backends);
             problems.extend(backends.map(|backend| format!("no ready endpoint for service/{backend}")));
@@ -116,7 +125,9 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         report_not_found(mesh, &object, &response.reason).await;
         return Ok(Outcome::Finding);
     }
+    let recent = or_warn("recent errors", recent_failures(mesh, &object).await, &mut failure).unwrap_or_default();
     let mut description = Description {
+        failures: recent.failures.into_iter().map(RouteFailure::from).collect(),
         state: response.state,
         reason: (!response.reason.is_empty()).then_some(response.reason),
         findings: response.findings.into_iter().map(Finding::from).collect(),
@@ -127,7 +138,10 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         endpoints,
         object: ObjectRef { kind: object.kind.to_owned(), namespace: object.namespace, name: object.name },
     };
-    description.check_health(failure.is_none());
+    description.check_health(failure.is_none() && recent.missing.is_empty());
+    let missing = Missing::all(recent.missing);
+    let is_reported = |it: &Missing| description.endpoints.as_ref().is_some_and(|listed| listed.missing.contains(it));
+    MissingReporter::default().report(&Vec::from_iter(missing.into_iter().filter(|it| !is_reported(it))));
     if screen.is_document() {
         screen.document(&description)?;
     } else {
@@ -235,6 +249,27 @@ async fn endpoints(mesh: &Mesh, object: &Object) -> Result<Option<Endpoints>, Fa
     Ok(Some(listed.into()))
 }
 
+/// For a route or a Service. A peer that does not record failures counts as missing.
+async fn recent_failures(mesh: &Mesh, object: &Object) -> Result<Option<ListRouteFailuresResponse>, Failure> {
+    let name = format!("{}/{}", object.namespace, object.name);
+    let fetched = match object.kind {
+        "Service" => route_failures::fetch(mesh, "", &name).await,
+        _ if has_rules(object) => route_failures::fetch(mesh, &name, "").await,
+        _ => return Ok(None),
+    };
+    let mut response = match fetched {
+        Err(Failure::Older(servers)) => {
+            let older = |node| MissingNode { node, problem: "runs a version that does not record errors".to_owned() };
+            let mut response = ListRouteFailuresResponse::default();
+            response.missing.extend(servers.into_iter().map(older));
+            response
+        }
+        result => result?,
+    };
+    response.failures.retain(|it| object.kind == "Service" || it.kind == object.kind);
+    Ok(Some(response))
+}
+
 fn print(screen: &Screen, description: &Description) -> Result<(), Failure> {
     let object = &description.object;
     let reference = kinds::reference(&object.kind, &object.namespace, &object.name);
@@ -243,6 +278,7 @@ fn print(screen: &Screen, description: &Description) -> Result<(), Failure> {
     if !repeats_finding(description.reason.as_deref(), &description.findings) {
         lines.extend(description.reason.iter().map(|reason| line("Reason", &kinds::respell(reason))));
     }
+    lines.extend(description.failures.iter().map(|failure| line("Last error", &failure.to_string())));
     lines.extend(description.findings.iter().map(|finding| line("Finding", &finding_text(finding))));
     lines.extend(description.details.iter().map(|detail| line(&detail.name, &kinds::respell(&detail.value))));
     screen.lines(&lines)?;

@@ -12,6 +12,7 @@ pub mod peer;
 mod permissions;
 mod pod_network;
 pub mod report;
+mod routes;
 mod tunnels;
 mod watch_scope;
 mod workloads;
@@ -34,7 +35,7 @@ pub struct Args {
     all_paths: bool,
 }
 
-/// Runs all checks and prints their results. The exit code is 1 if one failed.
+/// Runs all checks and prints their results. The exit code is 1 if one failed, and otherwise 3 if one could not run.
 pub async fn run(global: &Global, mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
     screen.refuse_names("doctor")?;
     let report = Installation::find(global, mesh).await.examine(&args).await;
@@ -43,7 +44,7 @@ pub async fn run(global: &Global, mesh: &Mesh, screen: &Screen, args: Args) -> R
     } else {
         screen.lines(&report.lines(screen.is_wide()))?;
     }
-    Ok(Outcome::finding_if(!report.ok))
+    Ok(report.outcome())
 }
 
 /// The two ways to see an installation. Either can be unavailable.
@@ -115,19 +116,20 @@ async fn mesh_checks(peer: Option<&Peer>, args: &Args) -> Vec<Check> {
     let clocks = clocks::read(peer).await;
     // Most checks make the peer connect to every node. In a large mesh, they would use up each other's time.
     let turns = Semaphore::new(if peer.is_large() { 1 } else { Semaphore::MAX_PERMITS });
-    let (agreement, [leader, findings], listeners, certificates, tunnels, statuses) = tokio::join!(
+    let (agreement, [leader, findings], listeners, certificates, tunnels, routes, statuses) = tokio::join!(
         in_turn(&turns, members::agreement(peer)),
         members::leader_and_findings(peer),
         in_turn(&turns, addresses::listeners(peer)),
         in_turn(&turns, certificates::check(peer, clocks.now())),
         in_turn(&turns, tunnels::check(peer, args.all_paths)),
+        in_turn(&turns, routes::check(peer)),
         in_turn(&turns, nodes::read(peer)),
     );
     let tunnels = tunnels::with_limits(tunnels, statuses.as_ref().map_or(&[], |response| &response.nodes));
     let ready = members::ready(peer);
     let versions = members::versions(peer);
     let checks = [ready, leader, agreement, versions, clocks.check(), findings, listeners, certificates, tunnels];
-    checks.into_iter().chain(nodes::check(&statuses)).collect()
+    checks.into_iter().chain(routes).chain(nodes::check(&statuses)).collect()
 }
 
 async fn in_turn<T>(turns: &Semaphore, check: impl Future<Output = T>) -> T {

@@ -21,7 +21,8 @@ const MORE_COLUMNS: [&str; 3] = ["FAILURES", "SEEN-FROM", "ZONE"];
 const AFTER_HELP: &str = "\
 IN-FLIGHT is the sum over the peers that send to the endpoint, and LATENCY the mean of their
 averages. EJECTED counts those that avoid it after failures. -o wide has a row for each such peer.
-The state `unhealthy` means that the endpoint fails the health check of a RoutePolicy.";
+The state `unhealthy` means that the endpoint fails the health check of a RoutePolicy, and `failing`
+that requests to it keep failing; `meshctl describe service/NAMESPACE/NAME` then shows the last error.";
 
 /// Flags of `meshctl endpoints`.
 #[derive(clap::Args)]
@@ -116,6 +117,10 @@ impl Listing for Endpoints {
             cells.resize(columns.len(), plain(""));
             view.rows.push(Row::new(service(backend), backend.clone(), cells));
         }
+        let failing = self.endpoints.iter().filter(|it| it.state == "failing").map(|it| service(&it.backend));
+        let hint =
+            |service| format!("Requests to {service} keep failing; `meshctl describe {service}` shows the last error.");
+        view.notes.extend(BTreeSet::from_iter(failing).into_iter().map(hint));
         if view.rows.is_empty() {
             view.notes.push("No endpoints. `meshctl routes` shows which Services are backends.".to_owned());
         }
@@ -155,7 +160,7 @@ fn row(endpoint: &Endpoint, loads: &[Load], wide: bool) -> Row {
             &endpoint.state,
             match endpoint.state.as_str() {
                 "ready" => Tint::Good,
-                "unhealthy" => Tint::Bad,
+                "unhealthy" | "failing" => Tint::Bad,
                 _ => Tint::Warn,
             },
         ),

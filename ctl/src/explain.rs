@@ -2,6 +2,7 @@
 //! not, and which policies apply.
 
 mod causes;
+mod code;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -24,8 +25,8 @@ use crate::{analyze, explain_backend, human, kinds};
 /// Flags of `meshctl explain`.
 #[derive(clap::Args)]
 pub struct Args {
-    /// Request URL, such as `https://shop.example/cart?x=1`; the scheme defaults to http
-    #[arg(required_unless_present = "backend")]
+    /// Request URL, such as `https://shop.example/cart?x=1`; the scheme defaults to http. Or a finding code, such as MG0375
+    #[arg(value_name = "URL|CODE", required_unless_present = "backend")]
     url: Option<String>,
     /// In place of a URL: list every way to this Service, as service/NAMESPACE/NAME or NAMESPACE/NAME, with its restrictions
     #[arg(long, value_name = "SERVICE", value_parser = explain_backend::service)]
@@ -67,6 +68,9 @@ fn account(text: &str) -> Result<String, String> {
 
 /// Prints how each Gateway handles the request. The exit code is 1 if it fails at the one with the most specific host.
 pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Failure> {
+    if let Some(code) = args.url.as_ref().filter(|text| code::is_code(text)) {
+        return code::run(screen, code);
+    }
     let manifests = (!args.file.is_empty()).then(|| Manifests::read(&args.file, None)).transpose()?;
     manifests.iter().for_each(analyze::print_caveats);
     if let Some(service) = args.backend {

@@ -13,6 +13,8 @@ pub enum Outcome {
     Success,
     /// The mesh or an object has a problem, which was printed: exit 1.
     Finding,
+    /// A check could not run, or a peer could not be reached, which was printed: exit 3.
+    Incomplete,
     /// The awaited condition was not met in time: exit 4.
     TimedOut,
 }
@@ -28,6 +30,7 @@ impl Outcome {
         ExitCode::from(match self {
             Outcome::Success => 0,
             Outcome::Finding => 1,
+            Outcome::Incomplete => 3,
             Outcome::TimedOut => 4,
         })
     }
@@ -111,7 +114,7 @@ impl Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const SAFE: &str = "safe, meshctl is read-only";
+        const SAFE: &str = "safe";
         if let Failure::Unreachable(attempts) = self {
             let responded = attempts.iter().any(|attempt| attempt.responded);
             f.write_str(if responded {

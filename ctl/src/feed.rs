@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt, TryStreamExt};
+use meshgate_proto::admin::filtered_traffic_client::FilteredTrafficClient;
 use meshgate_proto::admin::traffic_client::TrafficClient;
 use meshgate_proto::admin::traffic_details_client::TrafficDetailsClient;
 use meshgate_proto::admin::{
-    DetailedTapResponse, DetailedTopResponse, TapRequest, TopRequest, TopResponse, WatchCallsRequest,
+    DetailedTapResponse, DetailedTopResponse, FilteredTapRequest, TopRequest, TopResponse, WatchCallsRequest,
     WatchCallsResponse,
 };
 use tokio::time::{sleep, timeout};
@@ -43,13 +44,18 @@ fn details(channel: Channel) -> TrafficDetailsClient<Channel> {
     TrafficDetailsClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE)
 }
 
-impl Call for TapRequest {
+impl Call for FilteredTapRequest {
     type Message = DetailedTapResponse;
 
     async fn open(self, channel: Channel) -> Result<Messages<DetailedTapResponse>, Status> {
-        match details(channel.clone()).tap(self.clone()).await {
+        if !self.outcome_filter.is_empty() {
+            let mut client = FilteredTrafficClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
+            return Ok(client.tap(self).await?.into_inner().boxed());
+        }
+        let request = self.base.unwrap_or_default();
+        match details(channel.clone()).tap(request.clone()).await {
             Err(status) if status.code() == Code::Unimplemented => {
-                Ok(traffic(channel).tap(self).await?.into_inner().map_ok(Into::into).boxed())
+                Ok(traffic(channel).tap(request).await?.into_inner().map_ok(Into::into).boxed())
             }
             response => Ok(response?.into_inner().boxed()),
         }

@@ -6,6 +6,7 @@ use clap::{Args, ValueEnum};
 
 /// Flags that every subcommand accepts.
 #[derive(Args)]
+#[command(next_help_heading = "Global options")]
 pub struct Global {
     /// Admin address of a peer, as host:port or unix:PATH; several are tried in turn until one responds
     #[arg(long = "server", value_name = "ADDR", env = "MESHCTL_SERVER", value_delimiter = ',', global = true)]

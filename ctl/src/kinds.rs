@@ -6,6 +6,9 @@ use meshgate_core::object::ObjectKind;
 
 use crate::failure::Failure;
 
+/// The kinds that have rules.
+pub const ROUTE_KINDS: [&str; 6] = ["HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute", "Ingress"];
+
 /// An object named on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
@@ -108,7 +111,7 @@ impl Selector {
             let name = name.trim_end_matches("#0").to_owned();
             return Ok(Self { kind: Some("Service"), namespace: Some(namespace.to_owned()), name, number: None });
         }
-        Self::parse(text, &["HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute", "Ingress"])
+        Self::parse(text, &ROUTE_KINDS)
     }
 
     /// `namespace/name` or `name`, as peers expect it.

@@ -1,6 +1,6 @@
-//! `meshctl` inspects a running mesh through the admin API of any peer. It is read-only and contacts the Kubernetes API
-//! server only through kubectl, to find a peer or to read what `migrate`, `doctor` and `bug-report` report on. Each
-//! subcommand has its own file.
+//! `meshctl` inspects a running mesh through the admin API of any peer. It changes nothing but the peers' log level. It
+//! contacts the Kubernetes API server only through kubectl, to find a peer or to read what `migrate`, `doctor` and
+//! `bug-report` report on. Each subcommand has its own file.
 
 // These macros panic if the reader has closed the pipe; `screen` does not.
 #![deny(clippy::print_stderr, clippy::print_stdout)]
@@ -29,6 +29,7 @@ mod kinds;
 mod kubectl;
 mod leader;
 mod listing;
+mod log_level;
 mod manifests;
 mod mesh;
 mod migrate;
@@ -40,6 +41,7 @@ mod policy;
 mod port_forward;
 mod program;
 mod relay;
+mod route_failures;
 mod routes;
 mod screen;
 mod stand_in;
@@ -128,6 +130,7 @@ fn run(cli: Cli) -> Result<Outcome, Failure> {
             Verb::Doctor(args) => doctor::run(&cli.global, &mesh, &screen, args).await,
             Verb::BugReport(args) => bug_report::run(&cli.global, &mesh, &screen, args).await,
             Verb::Migrate(args) => migrate::run(&cli.global, &screen, args).await,
+            Verb::LogLevel(args) => log_level::run(&mesh, &screen, args).await,
             Verb::Status => status::run(&mesh, &screen).await,
             Verb::Version(args) => version::run(&mesh, &screen, args).await,
             Verb::Completion(args) => completion::run(&Cli::command(), &screen, &args),

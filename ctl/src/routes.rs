@@ -44,11 +44,19 @@ pub struct Args {
     /// Show only routes attached to this Gateway, IngressClass or Service, as KIND/NAMESPACE/NAME, NAMESPACE/NAME or NAME
     #[arg(long, value_parser = kinds::parent_filter)]
     gateway: Option<String>,
+    /// Show only routes of this kind, such as httproute or ingress
+    #[arg(long, value_parser = route_kind)]
+    kind: Option<&'static str>,
     /// Measure the traffic on all nodes for 3 seconds, and show each rule's rate, errors and latency in all of its rows
     #[arg(long)]
     stats: bool,
     #[command(flatten)]
     watch: Watch,
+}
+
+fn route_kind(text: &str) -> Result<&'static str, String> {
+    let kind = kinds::find(text).map(|kind| kind.name()).filter(|kind| kinds::ROUTE_KINDS.contains(kind));
+    kind.ok_or_else(|| format!("expected one of {}", kinds::ROUTE_KINDS.join(", ")))
 }
 
 /// Prints the routes, once or as they change.
@@ -64,11 +72,14 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     let fetch = async || {
         let listed = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(request.clone()).await).await?;
         let mut routes = Routes::from(listed);
-        routes.is_filtered = request != ListRoutesRequest::default();
+        routes.routes.retain(|listed| args.kind.is_none_or(|kind| listed.route.kind == kind));
+        routes.is_filtered = request != ListRoutesRequest::default() || args.kind.is_some();
         if let Some(meter) = &mut meter {
             meter.add_figures(&mut routes).await;
         }
-        check(mesh, routes, &request).await
+        let is_other_kind =
+            |kind: &str| args.kind.is_some_and(|wanted| wanted != kind) && kinds::ROUTE_KINDS.contains(&kind);
+        Ok(check(mesh, routes, &request).await?.filter(|finding| !is_other_kind(&finding.object.kind)))
     };
     listing::show(screen, args.watch, fetch).await
 }
@@ -151,7 +162,7 @@ impl Listing for Routes {
             let width = screen.terminal_size().map_or(WIDTH, |(width, _)| width);
             table.fit(width, if self.wants_stats { &SHARES[..COLUMNS.len()] } else { &SHARES });
         }
-        let hint = if self.is_filtered { " match; try without --host, -n and --gateway" } else { "" };
+        let hint = if self.is_filtered { " match; try without --host, -n, --kind and --gateway" } else { "" };
         let mut notes = Vec::from_iter(self.routes.is_empty().then(|| format!("No routes{hint}.")));
         if self.live < self.expected {
             let (live, expected) = (self.live, self.expected);

@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use jiff::tz::TimeZone;
-use meshgate_proto::admin::{ListRoutesRequest, Route, TapRequest, TrafficFilter};
+use meshgate_core::traffic_filter::OutcomeFilter;
+use meshgate_proto::admin::{FilteredTapRequest, ListRoutesRequest, Route, TapRequest, TrafficFilter};
 
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
@@ -30,7 +31,8 @@ All filters must match. Query strings, headers and bodies are never shown.
 
 Examples:
   meshctl tap --route httproute/shop/cart --status 5xx
-  meshctl tap --host shop.example --path /cart --count 10 -o json";
+  meshctl tap --host shop.example --path /cart --count 10 -o json
+  meshctl tap --filter 'level=error or method=POST and duration>500ms'";
 
 /// Flags of `meshctl tap`.
 #[derive(clap::Args)]
@@ -51,6 +53,9 @@ pub struct Args {
     /// Only this status, such as 503, or class, such as 5xx
     #[arg(long)]
     status: Option<String>,
+    /// Only what this filter of the access log keeps: status=404,5xx, level=error, method=POST, duration>1s or share=1%, joined by `and` and `or`
+    #[arg(long, value_parser = |text: &str| text.parse::<OutcomeFilter>().map(|_| text.to_owned()))]
+    filter: Option<String>,
     /// Only this client: an IP address or range, a namespace, or a pod, service account or Gateway as KIND/NAMESPACE/NAME
     #[arg(long, visible_alias = "from", value_parser = source)]
     source: Option<Source>,
@@ -101,12 +106,13 @@ fn party(text: &str) -> Result<String, String> {
     }
 }
 
-fn node(text: &str) -> Result<String, String> {
+/// Parses the name of a peer, with or without its kind.
+pub fn node(text: &str) -> Result<String, String> {
     Ok(text.strip_prefix("peer/").or(text.strip_prefix("node/")).unwrap_or(text).to_owned())
 }
 
 impl Args {
-    fn request(&self) -> TapRequest {
+    fn request(&self) -> FilteredTapRequest {
         let text = |flag: &Option<String>| flag.clone().unwrap_or_default();
         let mut filter = TrafficFilter {
             route: self.route.as_ref().map(Selector::filter).unwrap_or_default(),
@@ -127,7 +133,10 @@ impl Args {
             Some(Source::Node(node)) if filter.node.is_empty() => filter.node.clone_from(node),
             _ => {}
         }
-        TapRequest { filter: Some(filter), max_rate: self.max_rate }
+        let mut request = FilteredTapRequest::default();
+        request.base = Some(TapRequest { filter: Some(filter), max_rate: self.max_rate });
+        request.outcome_filter = text(&self.filter);
+        request
     }
 
     /// For a node as the source, peers send all of its traffic. This keeps that of its clients that are not pods.

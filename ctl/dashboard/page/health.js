@@ -21,6 +21,7 @@ const SOURCES = [
   source("peers", "Peers", 0),
   source("findings", "Findings", SOON_MS),
   source("gateways", "Listeners", 5000),
+  source("failures", "Failing routes", 5000),
   source("pods", "Enrolled pods", 15000),
   source("certificates", "Certificates", 30000),
   source("nodes", "Ambient nodes", 30000),

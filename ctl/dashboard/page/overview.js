@@ -3,7 +3,7 @@
 import { address, isSelected } from "./address.js";
 import { h, patch } from "./dom.js";
 import { refusedShare, tone, totalTiles } from "./figures.js";
-import { count, errorShare, namespaceOf, percent, reference } from "./format.js";
+import { count, distinct, errorShare, namespaceOf, percent, reference } from "./format.js";
 import { listenerRows, listenersTable } from "./gateways.js";
 import { emptyText, health, mesh, watchHealth } from "./health.js";
 import { nodesTable } from "./nodes.js";
@@ -18,6 +18,9 @@ const PROBLEM_ROWS = 200;
 const FRESH_MS = 5000;
 /** Some refusals are normal. From this share on, they may mean that a policy locks everyone out. */
 const LOCKED_OUT_SHARE = 0.9;
+
+/** @param {Problem} problem */
+const isFailing = ({ severity }) => severity === "failing";
 
 /** @type {View} */
 export function overviewView(root, signal) {
@@ -42,9 +45,10 @@ export function overviewView(root, signal) {
     card("Certificates", certificates.element),
   );
   const render = () => {
-    const ofTraffic = top ? trafficProblems(top) : [];
+    const explained = new Set(health.problems.filter(isFailing).map((it) => it.object));
+    const ofTraffic = top ? trafficProblems(top).filter((it) => !explained.has(it.object)) : [];
     const all = errorsFirst([...health.problems, ...ofTraffic]);
-    const shown = all.filter((it) => isSelected(it.namespace));
+    const shown = all.filter((it) => [it, ...(it.effects ?? [])].some(({ namespace }) => isSelected(namespace)));
     patch(answer, verdict(ofTraffic, trafficGap(top, reportedAt), !reportedAt));
     patch(elsewhere, shown.length < all.length && h("a", { href: "#/overview" }, `${all.length - shown.length} in other namespaces`));
     problemCard.hidden = !all.length;
@@ -85,8 +89,9 @@ function trafficProblems(top) {
 /** @type {(ofTraffic: Problem[], trafficGap: string, isMeasuring: boolean) => HTMLElement} */
 function verdict(ofTraffic, trafficGap, isMeasuring) {
   const errors = health.problems.filter(isError).length;
-  const failing = ofTraffic.filter((it) => it.severity === "failing").length;
-  const numbers = { error: errors, "failing route": failing, warning: health.problems.length - errors, "refusing route": ofTraffic.length - failing };
+  const failing = distinct([...health.problems, ...ofTraffic].filter(isFailing).map((it) => it.object)).length;
+  const warnings = health.problems.filter((it) => it.severity === "warning").length;
+  const numbers = { error: errors, "failing route": failing, warning: warnings, "refusing route": ofTraffic.filter((it) => !isFailing(it)).length };
   const found = Object.entries(numbers).filter(([, number]) => number).map(([noun, number]) => count(number, noun)).join(", ");
   const gaps = [...health.gaps, ...(trafficGap ? [`Live traffic: ${trafficGap}`] : [])];
   /** @type {(style: string, title: string, detail: Child) => HTMLElement} */

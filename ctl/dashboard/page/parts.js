@@ -5,6 +5,9 @@ import { h, patch } from "./dom.js";
 import { distinct, whole } from "./format.js";
 import { Table } from "./table.js";
 
+/** The most effects that are shown below their cause. */
+const MAX_EFFECTS = 5;
+
 const MAX_STACKED = 6;
 
 /** @type {(title: string, summary: Child, ...controls: Child[]) => HTMLElement} */
@@ -73,9 +76,15 @@ export function problemsTable(label) {
   const columns = [
     { title: "Severity", cell: ({ severity, code }) => badge(`${severity} ${code}`.trim(), severityTone(severity)) },
     { title: "Object", cell: ({ object }) => objectLink(object) || muted("–") },
-    { title: "Message", cell: ({ message, place }) => [message, place && h("div", { class: "muted" }, code(place))], style: "message" },
+    { title: "Message", cell: ({ message, place, effects }) => [message, place && h("div", { class: "muted" }, code(place)), effectLines(effects ?? [])], style: "message" },
   ];
   return new Table(label, columns, (problem) => `${problem.code} ${problem.object} ${problem.place}`);
+}
+
+/** The findings that follow from a problem. @param {Problem[]} effects */
+function effectLines(effects) {
+  const shown = effects.slice(0, MAX_EFFECTS).map((it) => h("div", { class: "muted" }, `→ ${it.code} `, objectLink(it.object), `: ${it.message}`));
+  return [shown, effects.length > MAX_EFFECTS && h("div", { class: "muted" }, `→ and ${effects.length - MAX_EFFECTS} more`)];
 }
 
 /** @type {(entries: [string | SVGElement, string][]) => HTMLElement} Pairs of a line's class or a symbol, and its meaning. */

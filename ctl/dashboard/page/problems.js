@@ -1,7 +1,7 @@
 // Decides what is wrong with the mesh, and lists the findings of a view.
 
 import { isSelected } from "./address.js";
-import { age, distinct, groupBy, namespaceOf, reference, revision, some } from "./format.js";
+import { age, distinct, groupBy, namespaceOf, reference, revision, some, whole } from "./format.js";
 import { card, problemsTable } from "./parts.js";
 
 const DAY = 86400;
@@ -42,7 +42,8 @@ export function findingsCard(kinds, filter) {
   const table = problemsTable("Findings");
   /** @type {(problems: Problem[], shown: Set<string>, empty: string) => void} */
   const update = (problems, shown, empty) => {
-    const own = problems.filter((it) => it.code && (isFileError(it) || kinds.test(it.object)) && isSelected(it.namespace));
+    const each = problems.flatMap((it) => [{ ...it, effects: [] }, ...(it.effects ?? [])]);
+    const own = each.filter((it) => it.code && (isFileError(it) || kinds.test(it.object)) && isSelected(it.namespace));
     table.update(own.filter((it) => shown.has(it.object) || filter.matches(it.object)), empty);
   };
   return { element: card("Findings", table.element), update };
@@ -67,10 +68,27 @@ export function findProblems(mesh) {
       return severity ? [problem(severity, certificateObject(certificate), `The ${certificate.kind} certificate ${text}`)] : [];
     }),
     ...fileProblems(findings.filter(isFileError)),
-    ...findings.filter((finding) => !isFileError(finding)).map(fromFinding),
+    ...byCause(findings, mesh.findings?.causes ?? []).filter((it) => !isFileError(it)),
+    ...failureProblems(mesh).filter((it) => it.severity === "failing"),
     ...ambientProblems(mesh),
   ]);
 }
+
+/** One problem for each mistake. It is an error if one of its effects is. @type {(findings: Finding[], causes: number[]) => Problem[]} */
+function byCause(findings, causes) {
+  const all = findings.map((finding) => ({ ...fromFinding(finding), effects: /** @type {Problem[]} */ ([]) }));
+  const isCause = (/** @type {number} */ index) => (causes[index] ?? index) === index;
+  all.forEach((effect, index) => isCause(index) || all[causes[index]].effects.push(effect));
+  return all.filter((_, index) => isCause(index)).map((it) => (it.effects.some(isError) ? { ...it, severity: "error" } : it));
+}
+
+/** The rules whose latest requests have failed. It is only a warning while those are few. @param {Mesh} mesh */
+export const failureProblems = ({ failures }) => (failures?.failures ?? []).map((it) => {
+  const error = [it.status || "", it.reason === "ok" ? "from the backend" : it.reason].join(" ").trim();
+  const backend = it.backend && ` (${it.backend})`;
+  const message = `The last error is ${error}${backend}, ${age(it.ageMs / 1000)} ago; ${whole(it.count)} in a row on ${some(it.nodes, 3)}`;
+  return { ...problem(it.isFailing ? "failing" : "warning", reference(it), message), place: `rule #${it.rule}` };
+});
 
 /** The leader repeats a file's error for each object that it holds back. @param {Finding[]} findings */
 function* fileProblems(findings) {

@@ -7,11 +7,11 @@ import { watchRoutes } from "./catalog.js";
 import { h, patch } from "./dom.js";
 import { trafficColumns, trafficTiles } from "./figures.js";
 import { backends, compare, distinct, duration, groupBy, host, parent, percent, policies, qualified, reference, some, whole } from "./format.js";
-import { emptyText, watchHealth } from "./health.js";
+import { emptyText, mesh, watchHealth } from "./health.js";
 import { poll } from "./live.js";
 import { badge, card, code, muted, problemsTable, stacked } from "./parts.js";
 import { policyTables } from "./policies.js";
-import { fromFinding } from "./problems.js";
+import { failureProblems, fromFinding } from "./problems.js";
 import { Table } from "./table.js";
 import { sum, watchTraffic } from "./traffic.js";
 
@@ -39,10 +39,13 @@ export function routeView(root, signal, name) {
   /** @type {Finding[]} */
   let ownFindings = [];
   const findings = problemsTable("Findings");
+  const failures = problemsTable("Recent errors");
+  const failureCard = card("Recent errors", failures.element);
   const tap = h("a", { class: "button", href: href("tap", "", [["namespace", ""], ["route", namespaced]]) }, "Tap this route");
   root.append(
     h("div", { class: "heading" }, h("div", {}, h("a", { href: href("routes") }, "← All routes"), title, summary), tap),
     tiles,
+    failureCard,
     card("Rules and policies", ruleTable.element),
     policyCards(signal, name, () => lines),
     card("Traffic by backend", split.element),
@@ -53,6 +56,9 @@ export function routeView(root, signal, name) {
     patch(tiles, trafficTiles(top && (top.routes.find(own)?.stats ?? null), name));
     ruleTable.update(rules, "No rule is served.");
     split.update(withShares(top?.backends.filter(own) ?? []), "No traffic to a backend was reported.");
+    const failed = failureProblems(mesh).filter((it) => it.object === name);
+    failureCard.hidden = !failed.length;
+    failures.update(failed, "");
     findings.update(ownFindings.map(fromFinding), emptyText("findings", "No findings."));
   };
   watchHealth(signal, render);
@@ -135,7 +141,7 @@ function endpointsTable() {
   const state = ({ state, address, loads }) => {
     const ejecting = loads.filter((load) => load.ejected).map((load) => load.node);
     if (ejecting.length) return badge(`ejected by ${some(ejecting, 3)}`, "bad");
-    return badge(state, state === "ready" ? "good" : address && state !== "unhealthy" ? "warn" : "bad");
+    return badge(state, state === "ready" ? "good" : address && state === "terminating" ? "warn" : "bad");
   };
   /** @param {EndpointInfo} endpoint */
   const latency = ({ loads }) => {

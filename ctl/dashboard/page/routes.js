@@ -5,6 +5,7 @@ import { watchRoutes } from "./catalog.js";
 import { h, patch } from "./dom.js";
 import { totalTiles, trafficColumns } from "./figures.js";
 import { count, decimal, distinct, host, reference, some, whole } from "./format.js";
+import { health } from "./health.js";
 import { sparkline } from "./history.js";
 import { badge, card, code, filterBox, heading, objectLink, tile } from "./parts.js";
 import { Table } from "./table.js";
@@ -26,8 +27,9 @@ function routesTable(traffic) {
 }
 
 /** @param {RouteObject} route */
-function state({ lines, findings }) {
+function state({ name, lines, findings }) {
   if (!lines.length) return [" ", badge("not served", "bad")];
+  if (health.problems.some((it) => it.severity === "failing" && it.object === name)) return [" ", badge("failing", "bad")];
   const tone = findings.some((finding) => finding.severity === "error") ? "bad" : "warn";
   return findings.length > 0 && [" ", badge(count(findings.length, "finding"), tone)];
 }

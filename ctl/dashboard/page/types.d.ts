@@ -6,6 +6,9 @@ interface ObjectName { kind: string; namespace: string; name: string }
 interface Status { node: string; head: Head | null; leader: string; ready: boolean; notReadyReason: string }
 interface Peer { node: string; state: string; version: string; head: Head | null; lag: number; leader: boolean; roles: string[] }
 interface Finding extends ObjectName { code: string; severity: string; field: string; message: string; origin: string }
+interface RouteFailure extends ObjectName {
+  rule: number; count: number; isFailing: boolean; status: number; reason: string; backend: string; ageMs: number; nodes: string[];
+}
 interface Socket { node: string; address: string; error: string }
 interface Listener { name: string; protocol: string; port: number; hostname: string; routes: number; sockets: Socket[] }
 interface Gateway extends ObjectName { addresses: string[]; listeners: Listener[] }
@@ -67,7 +70,9 @@ interface Api {
   peers: { peers: Peer[] };
   routes: { head: Head | null; routes: Route[] };
   route: { routes: Route[] };
-  findings: { findings: Finding[] };
+  /** `causes` has the index of each finding's cause, which may be its own. */
+  findings: { findings: Finding[]; causes: number[] };
+  failures: { failures: RouteFailure[]; missing: MissingNode[] };
   explain: { refused: number; reason: string; client: string; explained: Explained[] };
   endpoints: { endpoints: EndpointInfo[]; emptyBackends: string[]; missing: MissingNode[] };
   tunnels: { tunnels: TunnelInfo[]; missing: MissingNode[] };
@@ -92,11 +97,11 @@ interface Streams {
 }
 
 /** The responses that all views share. */
-type Mesh = Partial<Pick<Api, "status" | "peers" | "findings" | "gateways" | "certificates" | "pods" | "nodes" | "verify">>;
+type Mesh = Partial<Pick<Api, "status" | "peers" | "findings" | "failures" | "gateways" | "certificates" | "pods" | "nodes" | "verify">>;
 /** How often one of them is loaded, and how the last attempt ended. */
 interface Source { name: keyof Mesh; subject: string; ms: number; loadedAt: number; isDue: boolean; error: unknown; missing: MissingNode[] }
 /** A finding or another fault. The severity is `error` or `warning`, or for traffic `failing` or `refusing`. */
-interface Problem { severity: string; code: string; object: string; namespace: string; message: string; place: string }
+interface Problem { severity: string; code: string; object: string; namespace: string; message: string; place: string; effects?: Problem[] }
 /** A text and its CSS class. */
 interface Label { text: string; style: string }
 

@@ -11,11 +11,13 @@ use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_client::AdminClient;
 use meshgate_proto::admin::ambient_client::AmbientClient;
 use meshgate_proto::admin::backends_client::BackendsClient;
+use meshgate_proto::admin::failures_client::FailuresClient;
 use meshgate_proto::admin::inspect_client::InspectClient;
 use meshgate_proto::admin::nodes_client::NodesClient;
 use meshgate_proto::admin::objects_client::ObjectsClient;
 use meshgate_proto::admin::traffic_client::TrafficClient;
 use meshgate_proto::admin::traffic_details_client::TrafficDetailsClient;
+use meshgate_wire::causes::causes;
 use serde::Serialize;
 use tokio::sync::Semaphore;
 use tokio::time::timeout;
@@ -31,6 +33,19 @@ use crate::upstream::{self, Connector, RESPONSE_TIMEOUT, Upstream};
 const MAX_STREAMS: usize = 8;
 /// The largest message from a peer, enough for 100,000 routes.
 const MAX_MESSAGE_SIZE: usize = 64 << 20;
+
+/// The findings, and for each one the index of its cause.
+#[derive(Serialize)]
+struct Findings {
+    findings: Vec<pb::Finding>,
+    causes: Vec<usize>,
+}
+
+impl From<pb::ListFindingsResponse> for Findings {
+    fn from(response: pb::ListFindingsResponse) -> Self {
+        Self { causes: causes(&response.findings), findings: response.findings }
+    }
+}
 
 /// The API of one server.
 pub(crate) struct Api<C> {
@@ -57,7 +72,12 @@ impl<C: Connector> Api<C> {
                 self.call(async |peer| admin(peer).list_routes(request.clone()).await).await
             }
             "findings" => {
-                self.call(async |peer| admin(peer).list_findings(pb::ListFindingsRequest::default()).await).await
+                let list = async |peer| admin(peer).list_findings(pb::ListFindingsRequest::default()).await;
+                self.call(async |peer| Ok(list(peer).await?.map(Findings::from))).await
+            }
+            "failures" => {
+                let request = pb::ListRouteFailuresRequest::default();
+                self.call(async |peer| failures(peer).list_route_failures(request.clone()).await).await
             }
             "explain" => {
                 let request = explain_request(&query)?;
@@ -137,6 +157,10 @@ fn admin(channel: Channel) -> AdminClient<Channel> {
 
 fn inspect(channel: Channel) -> InspectClient<Channel> {
     InspectClient::new(channel).max_decoding_message_size(MAX_MESSAGE_SIZE)
+}
+
+fn failures(channel: Channel) -> FailuresClient<Channel> {
+    FailuresClient::new(channel).max_decoding_message_size(MAX_MESSAGE_SIZE)
 }
 
 fn traffic(channel: Channel) -> TrafficClient<Channel> {

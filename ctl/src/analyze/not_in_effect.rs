@@ -13,6 +13,7 @@ use super::file_errors::{is_file_error, once_per_file};
 use super::{LEADER_TIMEOUT, sentence, sort};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::Outcome;
+use crate::kinds::ROUTE_KINDS;
 use crate::listing::{Listing, View};
 use crate::missing::Missing;
 use crate::output::Finding;
@@ -21,7 +22,6 @@ use crate::screen::Screen;
 /// The most findings that are printed below a table.
 const MAX_NOTES: usize = 10;
 const GATEWAY_KINDS: [&str; 5] = ["Gateway", "ListenerSet", "GatewayClass", "IngressClass", "GatewayParameters"];
-const ROUTE_KINDS: [&str; 6] = ["HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute", "Ingress"];
 const BACKEND_KINDS: [&str; 3] = ["Service", "EndpointSlice", "XBackend"];
 
 /// What a listing is about.

@@ -1,9 +1,12 @@
 //! Reads the requests of an access log.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, Read as _};
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Read};
 use std::path::{Path, PathBuf};
 
+use encoding_rs_io::DecodeReaderBytesBuilder;
+use flate2::read::MultiGzDecoder;
 use meshgate_core::text;
 use serde_json::Value;
 
@@ -12,11 +15,26 @@ use crate::failure::Failure;
 use crate::human;
 use crate::output::diff::{ALL_HOSTS, Uncovered, UncoveredKind};
 
+/// The most distinct requests that are kept. Paths with IDs in them would otherwise fill the memory.
+const MAX_REQUESTS: usize = 200_000;
+/// A longer line is read in pieces, which are no JSON.
+const MAX_LINE_BYTES: u64 = 1 << 20;
+const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
+
+/// The lines of one file.
+#[derive(Default)]
+struct Counts {
+    used: usize,
+    skipped: usize,
+}
+
 /// The distinct requests of some logs. A line has no port, so its request is tried on each port of its scheme.
 #[derive(Default)]
 pub struct AccessLog {
     /// By host, each with whether it came over TLS.
     requests: BTreeMap<String, BTreeSet<(bool, Probe)>>,
+    /// The number of all `requests`.
+    distinct: usize,
     /// The lines that could not be used.
     pub uncovered: Vec<Uncovered>,
 }
@@ -28,17 +46,7 @@ impl AccessLog {
         for path in paths {
             let name = path.display();
             let failed = |error: io::Error| io::Error::new(error.kind(), format!("cannot read {name}: {error}"));
-            let bytes = bytes(path).map_err(failed).map_err(Failure::Local)?;
-            let text = text::decode(&bytes).map_err(|problem| Failure::Usage(format!("{name} {problem}")))?;
-            let mut used = 0;
-            let mut skipped = 0;
-            for line in text.lines().filter(|line| !line.trim().is_empty()) {
-                // Log collectors put a time or a pod's name in front.
-                match line.find('{').and_then(|start| serde_json::from_str(&line[start..]).ok()) {
-                    Some(entry) => used += usize::from(log.add(&entry).is_some()),
-                    None => skipped += 1,
-                }
-            }
+            let Counts { used, skipped } = log.add_file(path).map_err(failed).map_err(Failure::Local)?;
             if used == 0 {
                 return Err(Failure::Usage(format!("{name} has no line of JSON with a method, host and path")));
             }
@@ -47,7 +55,33 @@ impl AccessLog {
                 log.uncovered.push(Uncovered::new(UncoveredKind::Log, ALL_HOSTS, message));
             }
         }
+        if log.distinct >= MAX_REQUESTS {
+            let message = format!("only the first {MAX_REQUESTS} distinct requests of the access log are compared");
+            log.uncovered.push(Uncovered::new(UncoveredKind::Log, ALL_HOSTS, message));
+        }
         Ok(log)
+    }
+
+    /// Reads one line at a time, because a log can be larger than the memory.
+    fn add_file(&mut self, path: &Path) -> io::Result<Counts> {
+        let (mut input, mut counts, mut bytes) = (open(path)?, Counts::default(), Vec::new());
+        loop {
+            bytes.clear();
+            if input.by_ref().take(MAX_LINE_BYTES).read_until(b'\n', &mut bytes)? == 0 {
+                return Ok(counts);
+            }
+            let Ok(text) = text::decode(&bytes) else {
+                counts.skipped += 1;
+                continue;
+            };
+            for line in text.lines().filter(|line| !line.trim().is_empty()) {
+                // Log collectors put a time or a pod's name in front.
+                match line.find('{').and_then(|start| serde_json::from_str(&line[start..]).ok()) {
+                    Some(entry) => counts.used += usize::from(self.add(&entry).is_some()),
+                    None => counts.skipped += 1,
+                }
+            }
+        }
     }
 
     fn add(&mut self, entry: &Value) -> Option<()> {
@@ -60,7 +94,10 @@ impl AccessLog {
             target: field("path").filter(|path| path.starts_with('/'))?.to_owned(),
         };
         let tls = field("tls_version").is_some();
-        self.requests.entry(host.trim_end_matches('.').to_ascii_lowercase()).or_default().insert((tls, probe));
+        if self.distinct < MAX_REQUESTS {
+            let of_host = self.requests.entry(host.trim_end_matches('.').to_ascii_lowercase()).or_default();
+            self.distinct += usize::from(of_host.insert((tls, probe)));
+        }
         Some(())
     }
 
@@ -76,11 +113,25 @@ impl AccessLog {
     }
 }
 
-fn bytes(path: &Path) -> io::Result<Vec<u8>> {
-    if path != Path::new("-") {
-        return std::fs::read(path);
+/// Opens a file or standard input, and undoes gzip and UTF-16.
+fn open(path: &Path) -> io::Result<impl BufRead> {
+    let input: Box<dyn Read> = if path == Path::new("-") { Box::new(io::stdin()) } else { Box::new(File::open(path)?) };
+    let (mut start, mut input) = peek(input)?;
+    if start == GZIP_MAGIC {
+        (start, input) = peek(Box::new(MultiGzDecoder::new(input)))?;
     }
-    let mut bytes = Vec::new();
-    io::stdin().read_to_end(&mut bytes)?;
-    Ok(bytes)
+    // A line begins with an ASCII character, so a zero byte shows UTF-16 without a byte order mark.
+    let encoding = match start[..] {
+        [1..=127, 0] => Some(encoding_rs::UTF_16LE),
+        [0, 1..=127] => Some(encoding_rs::UTF_16BE),
+        _ => None,
+    };
+    Ok(BufReader::new(DecodeReaderBytesBuilder::new().encoding(encoding).utf8_passthru(true).build(input)))
+}
+
+/// The first two bytes of an input, and the whole input.
+fn peek(mut input: Box<dyn Read>) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
+    let mut start = Vec::new();
+    input.by_ref().take(2).read_to_end(&mut start)?;
+    Ok((start.clone(), Box::new(io::Cursor::new(start).chain(input))))
 }

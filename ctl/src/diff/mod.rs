@@ -59,7 +59,7 @@ pub struct Args {
     /// Treat the Ingresses of this class in the files as if meshgate served it
     #[arg(long, value_name = "CLASS")]
     ingress_class: Option<String>,
-    /// Also compare the requests in this access log of meshgate, or - for standard input; may be repeated
+    /// Also compare the requests in this access log of meshgate, which may be gzipped, or - for standard input; may be repeated
     #[arg(long, value_name = "PATH")]
     access_log: Vec<PathBuf>,
     /// Exit with 1 also if something could not be covered

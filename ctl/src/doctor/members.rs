@@ -10,6 +10,7 @@ use super::addresses::few;
 use super::peer::{self, Peer};
 use super::report::{self, Check, Status};
 use crate::analyze::file_errors::once_per_file;
+use crate::analyze::grouped::grouped;
 use crate::output::Finding;
 use crate::{analyze, human, kinds};
 
@@ -183,25 +184,32 @@ fn findings(response: Result<proto::ListFindingsResponse, String>) -> Check {
         Err(error) => return check.unreadable(error),
     };
     let line = |finding: &Finding| analyze::statement(finding, &analyze::object(finding));
-    let errors: Vec<_> = findings.iter().filter(|finding| finding.severity == "error").map(line).collect();
+    let groups = grouped(&findings);
+    let count = groups.iter().filter(|group| group.has_error()).count();
+    let errors = Vec::from_iter(groups[..count].iter().flat_map(|group| {
+        let effects = group.effects.iter().map(|effect| format!("{} {}", analyze::EFFECT, line(effect)));
+        std::iter::once(line(group.cause)).chain(effects)
+    }));
     let with_codes =
         |codes: &[&str]| findings.iter().filter(|it| codes.contains(&it.code.as_str())).map(line).collect();
-    let warnings = match findings.len() - errors.len() {
+    let warnings = match groups.len() - count {
         0 => String::new(),
         count => format!("; `meshctl analyze` shows {}", human::count(count, "warning")),
     };
-    check.passes(format!("the configuration has no errors{warnings}")).problem(
-        Status::Failed,
-        format!("the configuration has {}", human::count(errors.len(), "error")),
-        errors,
-        "Correct these objects. `meshctl analyze` lists all findings, and the manual's finding codes give the remedies.",
-    )
-    .problem(Status::Failed, "the mesh has reached a limit", with_codes(&[LIMIT_REACHED]), LIMIT_ADVICE)
-    .problem(Status::Warning, "the mesh is close to a limit", with_codes(&[LIMIT_NEAR]), LIMIT_ADVICE)
-    .problem(
-        Status::Warning,
-        "removed nodes may keep their access",
-        with_codes(&REMOVAL_CODES),
-        "Finish the upgrade of all peers, and of the reconcilers' Role.",
-    )
+    check
+        .passes(format!("the configuration has no errors{warnings}"))
+        .problem(
+            Status::Failed,
+            format!("the configuration has {}", human::count(count, "error")),
+            errors,
+            "Correct these objects. `meshctl analyze` lists all findings, and `meshctl explain CODE` prints a remedy.",
+        )
+        .problem(Status::Failed, "the mesh has reached a limit", with_codes(&[LIMIT_REACHED]), LIMIT_ADVICE)
+        .problem(Status::Warning, "the mesh is close to a limit", with_codes(&[LIMIT_NEAR]), LIMIT_ADVICE)
+        .problem(
+            Status::Warning,
+            "removed nodes may keep their access",
+            with_codes(&REMOVAL_CODES),
+            "Finish the upgrade of all peers, and of the reconcilers' Role.",
+        )
 }

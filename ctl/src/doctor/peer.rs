@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::{Stream, StreamExt, stream};
 use meshgate_proto::admin::admin_client::AdminClient;
 use meshgate_proto::admin::ambient_client::AmbientClient;
+use meshgate_proto::admin::failures_client::FailuresClient;
 use meshgate_proto::admin::inspect_client::InspectClient;
 use meshgate_proto::admin::nodes_client::NodesClient;
 use meshgate_proto::admin::probes_client::ProbesClient;
@@ -90,6 +91,11 @@ impl Peer {
     /// A client of the `Inspect` service.
     pub fn inspect(&self) -> InspectClient<Channel> {
         InspectClient::new(self.channel.clone()).max_decoding_message_size(MAX_RESPONSE_SIZE)
+    }
+
+    /// A client of the `Failures` service.
+    pub(super) fn failures(&self) -> FailuresClient<Channel> {
+        FailuresClient::new(self.channel.clone()).max_decoding_message_size(MAX_RESPONSE_SIZE)
     }
 
     /// A client of the `Nodes` service.

@@ -3,8 +3,9 @@
 use meshgate_proto::admin::MissingNode;
 use serde::Serialize;
 
+use crate::failure::Outcome;
 use crate::table::{Cell, Tint, plain};
-use crate::{human, program};
+use crate::{analyze, human, program};
 
 /// Details that are printed for a check without `-o wide`.
 const SHOWN_DETAILS: usize = 8;
@@ -42,6 +43,7 @@ pub(super) const ADDRESSES: Topic = Topic("addresses", "Network", "Gateway addre
 pub(super) const LOAD_BALANCERS: Topic = Topic("load-balancers", "Network", "load balancers");
 pub(super) const POD_NETWORK: Topic = Topic("pod-network", "Network", "the pod network");
 pub(super) const LISTENERS: Topic = Topic("listeners", "Network", "listeners");
+pub(super) const ROUTES: Topic = Topic("routes", "Network", "failing routes");
 pub(super) const TUNNELS: Topic = Topic("tunnels", "Network", "tunnels");
 pub(super) const SOCKET_BUFFERS: Topic = Topic("socket-buffers", "Nodes", "socket buffers");
 pub(super) const KERNEL: Topic = Topic("kernel", "Nodes", "the kernel");
@@ -93,13 +95,16 @@ pub struct Check {
     pub details: Vec<String>,
     /// What to do, for each kind of problem.
     pub advice: Vec<String>,
+    /// It was skipped although it applies, because a request failed.
+    pub could_not_run: bool,
     #[serde(skip)]
     subject: &'static str,
 }
 
 impl Check {
     pub(super) fn new(Topic(id, group, subject): Topic) -> Self {
-        Self { id, group, status: Status::Ok, summary: String::new(), details: Vec::new(), advice: Vec::new(), subject }
+        let (summary, details, advice) = Default::default();
+        Self { id, group, status: Status::Ok, summary, details, advice, could_not_run: false, subject }
     }
 
     /// Sets the summary that applies if there is no problem.
@@ -163,7 +168,7 @@ impl Check {
 
     /// Skips the check because a request failed with `error`.
     pub(super) fn unreadable(self, error: impl ToString) -> Self {
-        self.skipped("could not be checked").notes([error.to_string()])
+        Self { could_not_run: true, ..self.skipped("could not be checked").notes([error.to_string()]) }
     }
 }
 
@@ -174,7 +179,7 @@ pub(super) fn skip_all(topics: &[Topic], reason: &str) -> Vec<Check> {
 /// Output of `doctor`.
 #[derive(Debug, Serialize)]
 pub struct Report {
-    /// Whether no check failed.
+    /// Whether no check failed, and every check that applies could run.
     pub ok: bool,
     /// Every check, by group.
     pub checks: Vec<Check>,
@@ -183,7 +188,16 @@ pub struct Report {
 impl Report {
     pub(super) fn new(mut checks: Vec<Check>) -> Self {
         checks.sort_by_key(|check| GROUPS.iter().position(|group| *group == check.group));
-        Self { ok: checks.iter().all(|check| check.status != Status::Failed), checks }
+        Self { ok: checks.iter().all(|check| check.status != Status::Failed && !check.could_not_run), checks }
+    }
+
+    /// A failure is a finding even if other checks could not run.
+    pub(super) fn outcome(&self) -> Outcome {
+        match self.checks.iter().any(|check| check.status == Status::Failed) {
+            true => Outcome::Finding,
+            false if self.ok => Outcome::Success,
+            false => Outcome::Incomplete,
+        }
     }
 
     /// The report as text. `wide` shows all details.
@@ -195,9 +209,13 @@ impl Report {
             lines.push(Vec::new());
         }
         let count = |status| self.checks.iter().filter(|check| check.status == status).count();
-        let (ok, failed, skipped) = (count(Status::Ok), count(Status::Failed), count(Status::Skipped));
-        let total =
+        let unknown = self.checks.iter().filter(|check| check.could_not_run).count();
+        let (ok, failed, skipped) = (count(Status::Ok), count(Status::Failed), count(Status::Skipped) - unknown);
+        let mut total =
             format!("{ok} ok, {}, {failed} failed, {skipped} skipped", human::count(count(Status::Warning), "warning"));
+        if unknown > 0 {
+            total += &format!(", {unknown} could not run");
+        }
         lines.push(vec![Cell::new(total, if self.ok { Tint::Good } else { Tint::Bad })]);
         lines
     }
@@ -206,19 +224,25 @@ impl Report {
 fn check_lines(check: &Check, wide: bool) -> Vec<Vec<Cell>> {
     let (word, tint) = match check.status {
         Status::Ok => ("ok", Tint::Good),
+        Status::Skipped if check.could_not_run => ("unknown", Tint::Bad),
         Status::Skipped => ("skipped", Tint::Plain),
         Status::Warning => ("warning", Tint::Warn),
         Status::Failed => ("failed", Tint::Bad),
     };
     let mut lines = vec![vec![Cell::new(format!("{:INDENT$}", format!("  {word}")), tint), plain(&check.summary)]];
     let shown = if wide { check.details.len() } else { check.details.len().min(SHOWN_DETAILS) };
-    let mut below: Vec<String> = check.details[..shown].iter().map(|detail| format!("- {detail}")).collect();
+    let mut below: Vec<String> = check.details[..shown].iter().map(|detail| bullet(detail)).collect();
     if shown < check.details.len() {
         below.push(format!("- and {} more; -o wide shows them", check.details.len() - shown));
     }
     below.extend(check.advice.iter().flat_map(|advice| wrap(&format!("To fix: {advice}"))));
     lines.extend(below.iter().map(|text| vec![plain(" ".repeat(INDENT)), plain(text)]));
     lines
+}
+
+/// The effect of the detail above has its own mark.
+fn bullet(detail: &str) -> String {
+    if detail.starts_with(analyze::EFFECT) { detail.to_owned() } else { format!("- {detail}") }
 }
 
 /// Breaks text at spaces. A command in backticks stays on one line, so that it can be copied.

@@ -120,7 +120,7 @@ pub struct Endpoint {
     pub node: Option<String>,
     /// Its zone.
     pub zone: Option<String>,
-    /// `ready`, `terminating`, `unhealthy` (it fails an active health check)
+    /// `ready`, `terminating`, `unhealthy` (it fails an active health check), `failing` (requests to it keep failing)
     pub state: String,
     /// One entry for each peer that has sent requests to it.
     pub loads: Vec<Load>,

@@ -123,3 +123,21 @@ fn long_names_of_routes_take_the_room_of_paths_and_backends() {
     assert!(text.contains("checkout.eu.shop.example ") && text.contains(" shop/checkout-to-payments#2"), "{text}");
     assert!(text.contains("backends do not fit") && text.lines().all(|line| line.chars().count() <= 80), "{text}");
 }
+
+#[test]
+fn get_with_a_kind_and_no_name_lists_that_kind() {
+    let peer = mesh::fake().serve();
+    let all = peer.run("routes -o name").stdout;
+    let of_kind = |kind: &str| String::from_iter(all.split_inclusive('\n').filter(|name| name.starts_with(kind)));
+    assert!(!of_kind("httproute/").is_empty(), "{all}");
+    assert_eq!(peer.run("get httproutes -A -o name").stdout, of_kind("httproute/"));
+    let run = peer.run("get ingress -o name");
+    assert_eq!((run.code, run.stdout), (0, of_kind("ingress/")));
+}
+
+#[test]
+fn the_help_has_a_commands_own_flags_before_the_global_ones() {
+    let help = fake::run("tap --help").stdout;
+    let (own, global) = help.split_once("Global options:").unwrap();
+    assert!(own.contains("--count") && !own.contains("--server") && global.contains("--server"), "{help}");
+}

@@ -210,6 +210,22 @@ fn an_access_log_adds_requests_that_samples_miss() {
     assert!(run.stdout.contains("example: GET https://shop.example/v3/items"), "{}", run.stdout);
     assert!(run.code == 1 && run.stdout.contains("log: skipped 1 line without JSON"), "{}", run.stdout);
     assert_eq!(sides.compare("--access-log text").code, 2);
+
+    let line = format!("{entry}\r\n");
+    let utf16 = |text: &str| Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
+    let gzip = |bytes: &[u8]| {
+        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+        std::io::Write::write_all(&mut encoder, bytes).unwrap();
+        encoder.finish().unwrap()
+    };
+    let after_long_line = format!("{}\n{line}", "x".repeat(3 << 20));
+    let two_members = [gzip(b"starting\n"), gzip(line.as_bytes())].concat();
+    for saved in [two_members, utf16(&line), gzip(&utf16(&format!("\u{feff}{line}"))), after_long_line.into_bytes()] {
+        let run = Sides::new(ROUTES, &after).with("log", saved).compare("--access-log log");
+        assert!(run.stdout.contains("example: GET https://shop.example/v3/items"), "{}{}", run.stdout, run.stderr);
+    }
+    let whole = gzip(line.as_bytes());
+    assert_eq!(Sides::new(ROUTES, &after).with("log", &whole[..whole.len() - 9]).compare("--access-log log").code, 3);
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! The checks that ask the peers, and how results are printed.
 
-use meshgate_proto::admin::{HeadId, TunnelProbe};
+use meshgate_proto::admin::{HeadId, RouteFailure, TunnelProbe};
 
 use super::site::{DAY, Report, Site, certificate};
 use crate::fake;
@@ -11,8 +11,34 @@ fn a_healthy_installation_has_one_line_for_each_check() {
     let run = Site::new().run("doctor");
     assert_eq!(run.code, 0, "{}", run.stdout);
     assert!(run.stdout.starts_with("Cluster\n  ok       the API server responds\n"), "{}", run.stdout);
-    assert!(run.stdout.ends_with("\n24 ok, 0 warnings, 0 failed, 0 skipped\n"), "{}", run.stdout);
-    assert_eq!(run.stdout.lines().count(), 24 + 5 * 2 + 1, "{}", run.stdout);
+    assert!(run.stdout.ends_with("\n25 ok, 0 warnings, 0 failed, 0 skipped\n"), "{}", run.stdout);
+    assert_eq!(run.stdout.lines().count(), 25 + 5 * 2 + 1, "{}", run.stdout);
+}
+
+#[test]
+fn a_failing_route_fails_the_installation_with_its_last_error() {
+    let mut failure = RouteFailure::default();
+    (failure.kind, failure.namespace, failure.name) = ("HTTPRoute".into(), "shop".into(), "cart".into());
+    (failure.status, failure.reason, failure.backend) = (503, "endpoints_refused".into(), "shop/cart:80".into());
+    (failure.count, failure.age_ms, failure.nodes) = (13, 4_000, vec!["node-a".into()]);
+    let mut site = Site::new();
+    site.admin.failures.failures = vec![failure];
+    assert!(site.doctor().problems().is_empty());
+    site.admin.failures.failures[0].is_failing = true;
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["routes failed"]);
+    let line = "httproute/shop/cart#0: 503 endpoints_refused for service/shop/cart:80, 4s ago (13 in a row, on node-a)";
+    assert_eq!(report.details("routes"), [line]);
+}
+
+#[test]
+fn a_check_that_could_not_run_is_no_success() {
+    let mut site = Site::new();
+    site.admin.leader_error = Some(tonic::Status::deadline_exceeded("the leader did not respond"));
+    let run = site.run("doctor");
+    assert_eq!(run.code, 3, "{}", run.stdout);
+    assert!(run.stdout.contains("  unknown  findings: could not be checked"), "{}", run.stdout);
+    assert!(run.stdout.ends_with("0 failed, 0 skipped, 1 could not run\n"), "{}", run.stdout);
 }
 
 #[test]

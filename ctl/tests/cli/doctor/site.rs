@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use jiff::Timestamp;
 use meshgate_core::intent::ObjectKind;
 use meshgate_proto::admin::admin_server::AdminServer;
+use meshgate_proto::admin::failures_server::FailuresServer;
 use meshgate_proto::admin::inspect_server::{Inspect, InspectServer};
 use meshgate_proto::admin::nodes_server::{Nodes, NodesServer};
 use meshgate_proto::admin::probes_server::{Probes, ProbesServer};
@@ -290,6 +291,7 @@ impl Site {
         let address = listener.local_addr().unwrap().to_string();
         let server = tonic::transport::Server::builder()
             .add_service(AdminServer::new(self.admin.clone()))
+            .add_optional_service(self.inspected.as_ref().map(|_| FailuresServer::new(self.admin.clone())))
             .add_optional_service(self.inspected.clone().map(NodesServer::new))
             .add_optional_service(self.inspected.clone().filter(|_| self.has_probes).map(ProbesServer::new))
             .add_optional_service(self.inspected.clone().map(InspectServer::new));
@@ -318,8 +320,11 @@ impl From<Run> for Report {
         let report: Value = serde_json::from_str(&run.stdout).unwrap_or_else(|_| panic!("{}", run.stderr));
         let checks = report["checks"].as_array().unwrap().clone();
         let has_failed = checks.iter().any(|check| check["status"] == "failed");
-        assert_eq!((run.code, &report["ok"]), (i32::from(has_failed), &json!(!has_failed)));
-        assert_eq!(checks.len(), 24, "every check is always listed");
+        let is_complete = checks.iter().all(|check| check["could_not_run"] == false);
+        let code = if has_failed { 1 } else { 3 * i32::from(!is_complete) };
+        assert_eq!((run.code, &report["ok"]), (code, &json!(code == 0)));
+        let others = checks.iter().filter(|check| check["id"] != "routes");
+        assert_eq!(others.count(), 24, "every check that needs no recent peer is always listed");
         for check in checks.iter().filter(|check| check["status"] == "failed" || check["status"] == "warning") {
             assert_ne!(check["advice"], json!([]), "{check}");
         }

@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
 use meshgate_proto::admin::ambient_server::{Ambient, AmbientServer};
+use meshgate_proto::admin::failures_server::{Failures, FailuresServer};
 use meshgate_proto::admin::inspect_server::InspectServer;
 use meshgate_proto::admin::traffic_server::TrafficServer;
 use meshgate_proto::admin::*;
@@ -36,6 +37,8 @@ pub struct Fake {
     pub status: GetStatusResponse,
     /// Without it, the peer is an older one.
     pub inspection: Option<inspect::Inspection>,
+    /// The response to `ListRouteFailures`, which an older peer lacks.
+    pub failures: ListRouteFailuresResponse,
     /// If set, every request fails with this error.
     pub error: Option<Status>,
     /// Accepts requests and never responds.
@@ -94,6 +97,7 @@ impl Fake {
         let current = self.inspection.clone().map(|inspection| inspect::Current(self.clone(), inspection));
         tonic::transport::Server::builder()
             .add_service(admin)
+            .add_optional_service(current.as_ref().map(|_| FailuresServer::new(self.clone())))
             .add_service(AmbientServer::new(self))
             .add_optional_service(current.clone().map(InspectServer::new))
             .add_optional_service(current.filter(|_| is_socket).map(TrafficServer::new))
@@ -185,6 +189,16 @@ pub fn squeezed(table: &str) -> Vec<String> {
 pub fn nobody() -> String {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     listener.local_addr().unwrap().to_string()
+}
+
+#[tonic::async_trait]
+impl Failures for Fake {
+    async fn list_route_failures(
+        &self,
+        q: Request<ListRouteFailuresRequest>,
+    ) -> Result<Response<ListRouteFailuresResponse>, Status> {
+        self.answer(q, self.failures.clone()).await
+    }
 }
 
 #[tonic::async_trait]
