@@ -12,33 +12,38 @@ use meshgate_core::compile::features;
 use meshgate_core::object::ObjectKind;
 use serde_json::{Value, json};
 
-use page::{Page, code_list, flags, help, table};
+use page::{Page, code_list, help, help_table, table};
 
 const MESHCTL: &str = env!("CARGO_BIN_EXE_meshctl");
 const V1: &str = "gateway.networking.k8s.io/v1";
 
 #[test]
 fn the_meshctl_page_matches_the_help() {
-    let overview = help(MESHCTL, None);
-    let commands = overview.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
-    // Lines that continue a description are indented further.
-    let commands = commands.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next());
-    let global = flags(&overview);
-    let rows = Vec::from_iter(commands.filter(|name| *name != "help").map(|name| command_row(name, &global)));
-    assert!(!rows.is_empty() && !global.is_empty(), "{overview}");
+    let overview = help(MESHCTL, &[]);
+    let (commands, global) = (command_sections(&[]), help_table(&overview, &["Global options:"]));
+    assert!(!commands.is_empty() && !global.is_empty(), "{overview}");
     let exit_codes = overview[overview.find("Exit codes:").unwrap()..].trim_end();
     let mut page = Page::open("meshctl.md");
-    page.fill("commands", &table(["Command", "Purpose", "Flags"], rows));
-    page.fill("overview", &format!("Global flags: {}.\n\n```text\n{exit_codes}\n```", code_list(global)));
+    page.fill("commands", &commands);
+    page.fill("overview", &format!("{global}\n```text\n{exit_codes}\n```"));
     page.assert_current();
 }
 
-/// A command's row in the index, without the global flags.
-fn command_row(command: &str, global: &[&str]) -> [String; 3] {
-    let text = help(MESHCTL, Some(command));
+/// A section for the command at `path`, or for each command below it, without the global options.
+fn command_sections(path: &[&str]) -> String {
+    let text = help(MESHCTL, path);
+    let lines = text.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
+    // Lines that continue a description are indented further.
+    let names = lines.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next());
+    let below =
+        String::from_iter(names.filter(|name| *name != "help").map(|name| command_sections(&[path, &[name]].concat())));
+    if !below.is_empty() {
+        return below;
+    }
     let purpose = Vec::from_iter(text.lines().take_while(|line| !line.is_empty())).join(" ");
-    let own_flags = code_list(flags(&text).into_iter().filter(|flag| !global.contains(flag)));
-    [format!("`{command}`"), purpose, own_flags]
+    let flags = help_table(&text, &["Arguments:", "Options:"]);
+    let separator = if flags.is_empty() { "" } else { "\n" };
+    format!("### meshctl {}\n\n{}.\n\n{flags}{separator}", path.join(" "), purpose.trim_end_matches('.'))
 }
 
 /// A valid class, Gateway, route and Service, by kind.

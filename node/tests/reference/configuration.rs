@@ -3,7 +3,7 @@
 use meshgate_config::Config;
 use serde_json::{Value, json};
 
-use crate::page::{Page, assert_same, flags, help, table};
+use crate::page::{Page, assert_same, help, help_table, table};
 use crate::source;
 
 const ADDRESSES: &str = "/kubernetes/gatewayAddresses";
@@ -98,22 +98,6 @@ fn address_modes(code: &str) -> String {
     text
 }
 
-/// The flags of a subcommand, each with its environment variable if it has one.
-fn flag_list(subcommand: &str) -> String {
-    let text = help(env!("CARGO_BIN_EXE_meshgate"), Some(subcommand));
-    let mut list = String::new();
-    for flag in flags(&text) {
-        let variable = format!("MESHGATE_{}", flag.trim_start_matches('-').replace('-', "_").to_uppercase());
-        list += &format!("- `{flag}`");
-        if text.contains(&format!("{variable}=")) {
-            list += &format!(" or `{variable}`");
-        }
-        list.push('\n');
-    }
-    assert!(!list.is_empty(), "{text}");
-    list
-}
-
 #[test]
 fn the_page_matches_the_keys_flags_and_variables() {
     let mut page = Page::open("configuration.md");
@@ -132,8 +116,10 @@ fn the_page_matches_the_keys_flags_and_variables() {
         page.fill(name, &keys(&code, opening, &minimal_file("service"), pointer));
     }
     page.fill("address modes", &address_modes(&code));
-    for subcommand in ["run", "helper", "demo"] {
-        page.fill(subcommand, &flag_list(subcommand));
+    for subcommand in ["run", "helper", "demo", "echo"] {
+        let flags = help_table(&help(env!("CARGO_BIN_EXE_meshgate"), &[subcommand]), &["Options:"]);
+        assert!(!flags.is_empty(), "{subcommand}");
+        page.fill(subcommand, &flags);
     }
     page.assert_current();
 

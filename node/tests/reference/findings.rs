@@ -1,21 +1,27 @@
-//! `findings.md`. The compiler's codes are generated from their summaries. The other codes are plain constants, so
-//! their rows are written by hand.
+//! `findings.md`, generated from the explanations of the codes.
 
-use meshgate_core::compile::codes;
+use meshgate_core::compile::explanations;
 
-use crate::page::{Page, table};
+use crate::page::{Page, assert_same, table};
 use crate::source;
 
+const GROUPS: [&str; 9] = ["MG000", "MG001", "MG002", "MG003", "MG01", "MG02", "MG03", "MG04", "MG05"];
+
 #[test]
-fn the_page_lists_every_code() {
+fn the_page_explains_every_code() {
     let mut page = Page::open("findings.md");
-    for group in ["MG01", "MG02", "MG03", "MG04"] {
-        let rows = codes::ALL.iter().filter(|code| code.id.starts_with(group)).map(|code| {
-            [code.id.to_owned(), format!("{:?}", code.severity).to_lowercase(), code.summary.trim().to_owned()]
+    for group in GROUPS {
+        let rows = explanations().filter(|it| it.code.starts_with(group)).map(|it| {
+            let anchor = format!("<a id=\"{}\"></a>", it.code.to_lowercase());
+            [anchor + it.code, it.severity.to_owned(), it.text.to_owned()]
         });
         page.fill(group, &table(["Code", "Severity", "Meaning and remedy"], rows));
     }
     page.assert_current();
-    let code = source::read_all("node").concat();
-    page.assert_lists("Code", source::identifiers(&code, "MG").filter(|id| id.len() == "MG0000".len()));
+    let mut files = source::read_all("node");
+    files.retain(|file| !file.contains("pub fn explanations("));
+    let code = files.concat();
+    let reported = source::identifiers(&code, "MG").filter(|id| id.len() == "MG0000".len());
+    let listed = explanations().map(|it| it.code).filter(|id| GROUPS.iter().any(|group| id.starts_with(group)));
+    assert_same("finding codes", listed, reported);
 }

@@ -82,17 +82,32 @@ pub fn code_list(values: impl IntoIterator<Item = impl std::fmt::Display>) -> St
 }
 
 /// The `--help` of a command.
-pub fn help(program: &str, subcommand: Option<&str>) -> String {
+pub fn help(program: &str, subcommand: &[&str]) -> String {
     // The help shows the values of environment variables, and wraps at `COLUMNS`.
     let output = Command::new(program).args(subcommand).arg("--help").env_clear().output().unwrap();
     assert!(output.status.success(), "{output:?}");
     String::from_utf8(output.stdout).unwrap()
 }
 
-/// The long flags that a help text describes, except `--help`.
-pub fn flags(help: &str) -> Vec<&str> {
-    // Lines that continue a description are indented further.
-    let lines = help.lines().filter(|line| line.starts_with("  -") || line.starts_with("      --"));
-    let names = lines.filter_map(|line| line.split_whitespace().find(|word| word.starts_with("--")));
-    names.filter(|name| *name != "--help").collect()
+/// The entries of a help text below headings such as `Options:`, except `--help`, as a table. It is empty if there are
+/// none.
+pub fn help_table(help: &str, headings: &[&str]) -> String {
+    let mut rows: Vec<[String; 2]> = Vec::new();
+    let mut is_wanted = false;
+    for line in help.lines().filter(|line| !line.trim().is_empty()) {
+        // Lines that continue a description are indented further.
+        let begins_entry =
+            line.starts_with("      --") || line.strip_prefix("  ").is_some_and(|it| !it.starts_with(' '));
+        if !line.starts_with(' ') {
+            is_wanted = headings.contains(&line);
+        } else if is_wanted && begins_entry {
+            let (name, text) = line.trim().split_once("  ").unwrap_or((line.trim(), ""));
+            rows.push([format!("`{name}`"), text.trim().to_owned()]);
+        } else if let Some([_, text]) = rows.last_mut().filter(|_| is_wanted) {
+            *text = format!("{text} {}", line.trim()).trim().to_owned();
+        }
+    }
+    rows.retain(|[name, _]| !name.contains("--help"));
+    let plain = |[name, text]: [String; 2]| [name, text.replace("=]", "]").replace('<', "&lt;")];
+    if rows.is_empty() { String::new() } else { table(["Argument or flag", "Meaning"], rows.into_iter().map(plain)) }
 }
