@@ -58,7 +58,7 @@ KUBERNETES = [
     Suite("lab", "The test cluster itself, also under faults", 8, ["conformance/verify --faults"],
           cluster=Cluster(("conformance/cluster up --proxy-mode iptables",))),
     Suite("ci-cluster", "The tests that need an API server, and a short form of this group", 45, ["bash .ci/run cluster"], ("cargo",), OWN_CLUSTER),
-    Suite("tutorial", "Getting started, from the release folder", 5, ["conformance/getting-started --release {release}"], ("helm",), EMPTY),
+    Suite("tutorial", "Both tutorials, from the release folder", 10, ["conformance/getting-started --release {release}"], ("helm", "jq"), EMPTY),
     Suite("guides", "The guides, on the sample application", 15, ["conformance/guides --bin {bin}"], ("curl", "jq", "openssl"), AMBIENT),
     Suite("helm-values", "Helm 3 and 4 apply every change of values", 8,
           ["conformance/cluster build", "conformance/helm-values --bin {bin}"], API_SERVER),

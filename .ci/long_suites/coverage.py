@@ -13,6 +13,7 @@ INDIRECT_CALLS = {
     "conformance/cilium": "conformance/pod-networks",
     "conformance/image": "conformance/install",
     "conformance/uninstall": "conformance/install",
+    "manifests/examples/demo/bin/kubectl": ".ci/guides",
     "node/fuzz/instrument": "node/fuzz/run",
 }
 COMMENT_OR_MESSAGE = re.compile(r'(?:^|\s)#.*|\b(?:echo|die|fail|step) "[^"\n]*"', re.MULTILINE)
