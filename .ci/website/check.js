@@ -17,8 +17,7 @@ const TYPES = { ".html": "text/html", ".css": "text/css", ".js": "text/javascrip
 const SEARCHES = {
   "rate limit": /guides\/rate-limits/,
   MG0375: /reference\/findings/,
-  // The manual's index sends a reader with a 503 to the troubleshooting guide.
-  503: /guides\/troubleshooting|docs\/index/,
+  503: /guides\/troubleshooting/,
   "cert-manager": /guides\/tls/,
   canary: /guides\/canaries/,
   "strict mode": /guides\/strict-mode/,
