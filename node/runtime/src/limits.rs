@@ -119,7 +119,9 @@ impl Limits {
         for (name, value) in self.by_name() {
             family.get_or_create(&[("resource", name)]).set(i64::try_from(value).unwrap_or(i64::MAX));
         }
-        registry.register("meshgate_limit", "The limits that this process chose at its start", family);
+        // metrics.md#process: gauge by resource
+        let help = "The limits that the process chose at its start";
+        registry.register("meshgate_limit", help, family);
     }
 
     fn by_name(&self) -> [(&'static str, usize); 7] {

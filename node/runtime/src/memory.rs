@@ -50,10 +50,18 @@ pub fn is_shedding() -> bool {
 /// Registers the metrics, which stay 0 unless a [`MemoryWatch`] runs.
 pub(crate) fn register(registry: &mut Registry) {
     let Metrics { limit, used, shedding, small_buffers, stalled_closed } = &*METRICS;
-    registry.register("meshgate_memory_limit_bytes", "The memory limit of this process", limit.clone());
-    registry.register("meshgate_memory_used_bytes", "Memory that counts towards the limit", used.clone());
-    registry.register("meshgate_memory_shedding", "1 while new work is shed for lack of memory", shedding.clone());
+    // metrics.md#process: gauge
+    let help = "A gateway's memory limit, or 0 if it has none";
+    registry.register("meshgate_memory_limit_bytes", help, limit.clone());
+    // metrics.md#process: gauge
+    let help = "Memory that counts towards a gateway's memory limit, or 0 if it has none";
+    registry.register("meshgate_memory_used_bytes", help, used.clone());
+    // metrics.md#process: gauge
+    let help = "1 while the gateway sheds new work for lack of memory";
+    registry.register("meshgate_memory_shedding", help, shedding.clone());
+    // metrics.md#process: gauge
     registry.register("meshgate_memory_small_buffers", "1 while connections get small buffers", small_buffers.clone());
+    // metrics.md#process: counter
     let help = "Stalled connections that were reset for lack of memory";
     registry.register("meshgate_memory_stalled_connections_closed", help, stalled_closed.clone());
 }

@@ -46,7 +46,9 @@ impl Telemetry {
         let mut registry = Registry::default();
         let labels = [("version", env!("CARGO_PKG_VERSION")), ("commit", commit), ("profile", profile), ("node", node)];
         let info = Info::new(Vec::from(labels.map(|(name, value)| (name, value.to_owned()))));
-        registry.register("meshgate_build", "Version, node, commit and Cargo profile of this process", info);
+        // metrics.md#process: info by version, commit, profile, node
+        let help = "Always 1. The labels identify the build and the node";
+        registry.register("meshgate_build", help, info);
         registry.register_collector(Box::new(Process { started: unix_seconds() }));
         crate::limits::get().register(&mut registry);
         crate::memory::register(&mut registry);
@@ -164,16 +166,21 @@ impl Collector for Process {
             let metric = ConstGauge::new(value);
             metric.encode(encoder.encode_descriptor(name, help, unit, metric.metric_type())?)
         };
-        gauge("process_start_time", "When the process started, Unix time", Some(&Unit::Seconds), self.started)?;
+        // metrics.md#process: gauge
+        let help = "Start time of the process, as Unix time";
+        gauge("process_start_time", help, Some(&Unit::Seconds), self.started)?;
         if let Some(bytes) = resident_bytes() {
+            // metrics.md#process: gauge
             gauge("process_resident_memory", "Resident memory", Some(&Unit::Bytes), bytes)?;
         }
         if let Ok(open) = std::fs::read_dir("/proc/self/fd") {
+            // metrics.md#process: gauge
             #[allow(clippy::cast_precision_loss, reason = "a count of descriptors is far below 2^52")]
             gauge("process_open_fds", "Open file descriptors", None, open.count() as f64)?;
         }
         if let Some(seconds) = cpu_seconds() {
             let metric = ConstCounter::new(seconds);
+            // metrics.md#process: counter
             let help = "User and system CPU time";
             metric.encode(encoder.encode_descriptor(
                 "process_cpu",

@@ -49,6 +49,7 @@ impl Collector for StateCollector {
         self.certificates(&mut encoder)?;
         self.peers(&mut encoder)?;
         let leading = self.state.context.leader_service();
+        // metrics.md#configuration: gauge
         let help = "1 on the leader, otherwise 0";
         let descriptor = encoder.encode_descriptor("meshgate_leader", help, None, MetricType::Gauge)?;
         ConstGauge::new(i64::from(leading.is_some())).encode(descriptor)?;
@@ -58,8 +59,15 @@ impl Collector for StateCollector {
 
 impl StateCollector {
     fn certificates(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let (name, help) = ("meshgate_certificate_expiry_timestamp_seconds", "When a certificate expires, Unix time");
-        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        // metrics.md#certificates: gauge by kind, name
+        let help = "When a certificate expires, in Unix time. For each kind, only the 1,000 that expire first have a \
+            series";
+        let mut family = encoder.encode_descriptor(
+            "meshgate_certificate_expiry_timestamp_seconds",
+            help,
+            None,
+            MetricType::Gauge,
+        )?;
         let state = &self.state;
         let applied = state.context.current().filter(|_| state.is_gateway);
         let configured = applied.map(|applied| state.certificates.of_configuration(&applied)).unwrap_or_default();
@@ -78,7 +86,8 @@ impl StateCollector {
 
     fn peers(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let leader = self.state.context.leader_claim().map(|claim| claim.node);
-        let help = "1 with the leader's node, or 0 while this peer knows of no leader";
+        // metrics.md#configuration: gauge by leader
+        let help = "1 with the leader's node name, or 0 with an empty name while this peer knows of no leader";
         let mut family = encoder.encode_descriptor("meshgate_leader_known", help, None, MetricType::Gauge)?;
         let labels = [("leader", leader.as_ref().map_or("", |node| &*node.0))];
         ConstGauge::new(i64::from(leader.is_some())).encode(family.encode_family(&labels)?)?;
@@ -87,14 +96,16 @@ impl StateCollector {
         let is_large =
             members.nodes().filter(|member| member.facts.roles.gateway).count() > self.full_metrics_max_nodes;
         let peers = self.state.peers_up.borrow().clone();
-        let help = "Other nodes that gossip considers alive or dead";
+        // metrics.md#gossip: gauge by state
+        let help = "Other nodes in gossip's view: `up` or `down`";
         let mut family = encoder.encode_descriptor("meshgate_peers", help, None, MetricType::Gauge)?;
         for (state, wanted) in [("up", true), ("down", false)] {
             let count = peers.values().filter(|up| **up == wanted).count();
             ConstGauge::new(count as u64).encode(family.encode_family(&[("state", state)])?)?;
         }
 
-        let help = "1 if gossip considers another node alive, 0 if dead";
+        // metrics.md#gossip: gauge by peer
+        let help = "Gossip's view of each other node: 1 if alive, 0 if dead";
         let mut family = encoder.encode_descriptor("meshgate_peer_up", help, None, MetricType::Gauge)?;
         for (node, up) in if is_large { next_on_ring(&self.state.context.node, &peers) } else { peers } {
             ConstGauge::new(i64::from(up)).encode(family.encode_family(&[("peer", &*node.0)])?)?;
@@ -103,14 +114,22 @@ impl StateCollector {
     }
 
     fn of_leader(&self, leader: &LeaderService, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Current findings, by code and severity";
+        // metrics.md#configuration: gauge by code, severity
+        let help = "Current findings. Only the leader exports it, and a code without findings has no series";
         let mut family = encoder.encode_descriptor("meshgate_findings", help, None, MetricType::Gauge)?;
         for ((code, severity), count) in leader.findings_by_code() {
             let labels = [("code", code), ("severity", severity_name(severity))];
             ConstGauge::new(i64::try_from(count).unwrap_or(i64::MAX)).encode(family.encode_family(&labels)?)?;
         }
-        let (name, help) = ("meshgate_config_propagation_seconds", "Time until a revision is live on all peers");
-        self.state.edits.propagation.encode(encoder.encode_descriptor(name, help, None, MetricType::Histogram)?)
+        // metrics.md#configuration: histogram
+        let help = "Time from the publication of a revision until it is live on all expected peers. Only the leader \
+            exports it";
+        self.state.edits.propagation.encode(encoder.encode_descriptor(
+            "meshgate_config_propagation_seconds",
+            help,
+            None,
+            MetricType::Histogram,
+        )?)
     }
 }
 

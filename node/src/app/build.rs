@@ -284,7 +284,8 @@ impl<'a> Base<'a> {
         if let Issuer::Reconciler(renewal) = &self.member.issuer {
             let (alarm, failures) = self.telemetry.register(|registry| {
                 let failures = Counter::default();
-                let help = "Failed renewals of this node's certificate";
+                // metrics.md#certificates: counter
+                let help = "Failed renewals of this node's certificate. Only on a cluster's gateways";
                 registry.register("meshgate_certificate_renewal_failures", help, failures.clone());
                 (RenewalAlarm::new(identity.trust().clone(), registry), failures)
             });

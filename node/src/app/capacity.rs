@@ -176,8 +176,12 @@ impl Collector for Capacity {
                 ConstGauge::new(value(usage)).encode(family.encode_family(&[("resource", usage.resource)])?)
             })
         };
-        encode("meshgate_capacity_used", "The use of a limit that a growing cluster reaches", |usage| usage.used)?;
-        encode("meshgate_capacity_limit", "A limit that a growing cluster reaches", |usage| usage.limit)
+        // metrics.md#process: gauge by resource
+        let help = "The use of a limit that a growing cluster reaches. Only the leader exports those of the whole mesh";
+        encode("meshgate_capacity_used", help, |usage| usage.used)?;
+        // metrics.md#process: gauge by resource
+        let help = "The limit for each series of `meshgate_capacity_used`";
+        encode("meshgate_capacity_limit", help, |usage| usage.limit)
     }
 }
 

@@ -33,7 +33,9 @@ struct InvalidIssuer(Family<[(&'static str, &'static str); 1], Gauge>);
 impl InvalidIssuer {
     fn new(telemetry: &Telemetry) -> Self {
         let family = Family::default();
-        let help = "1 while the Secret of the mesh's issuer is rejected, by reason";
+        // metrics.md#certificates: gauge by reason
+        let help = "1 while the Secret in `kubernetes.issuerSecret` is rejected, and absent otherwise. Only on \
+            reconcilers";
         telemetry.register(|registry| registry.register("meshgate_issuer_invalid", help, Family::clone(&family)));
         InvalidIssuer(family)
     }
@@ -58,7 +60,9 @@ impl IssuerMonitor {
     pub(super) fn new(api: Bootstrap, ca: &MeshCa, telemetry: &Telemetry) -> Self {
         let lifetime_left = Gauge::<f64, AtomicU64>::default();
         lifetime_left.set(ca.trust().lifetime_left());
-        let help = "The part of the signing CA's lifetime that is left";
+        // metrics.md#certificates: gauge
+        let help = "The part of the signing CA's lifetime that is left. Only on reconcilers with \
+            `kubernetes.issuerSecret`";
         telemetry
             .register(|registry| registry.register("meshgate_issuer_lifetime_left_ratio", help, lifetime_left.clone()));
         IssuerMonitor { api, invalid: InvalidIssuer::new(telemetry), lifetime_left }

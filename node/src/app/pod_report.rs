@@ -75,16 +75,21 @@ impl fmt::Debug for PodCollector {
 
 impl Collector for PodCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Connections of permissive pods that were not captured, because no peer was serving";
+        // metrics.md#ambient-mesh: counter
+        let help = "Connections of permissive pods that were not captured, because no peer was serving. Only with \
+            `ambient`";
         let descriptor = encoder.encode_descriptor("meshgate_ambient_fallbacks", help, None, MetricType::Counter)?;
         ConstCounter::new(self.0.fallbacks()).encode(descriptor)?;
-        let help = "1 for the state of the CNI plugin on this node, and 0 for the other states";
+        // metrics.md#ambient-mesh: gauge by state
+        let help = "1 for the state of the CNI plugin on this node, and 0 for the others. Only with `ambient`";
         let mut family = encoder.encode_descriptor("meshgate_ambient_cni_plugin", help, None, MetricType::Gauge)?;
         let current = self.0.node_status().plugin.state;
         for state in PluginState::ALL {
             ConstGauge::new(i64::from(*state == current)).encode(family.encode_family(&[("state", state.name())])?)?;
         }
-        let help = "Enrolled pods of this node, by mode and by whether capture is in place";
+        // metrics.md#ambient-mesh: gauge by mode, capture
+        let help = "Enrolled pods of this node, by mode and by whether they are `captured` or capture `failed`. Only \
+            with `ambient`";
         let mut family = encoder.encode_descriptor("meshgate_ambient_pods", help, None, MetricType::Gauge)?;
         let pods = self.0.status();
         for mode in [MeshMode::Permissive, MeshMode::Strict] {

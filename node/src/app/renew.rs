@@ -131,6 +131,7 @@ pub(super) struct RenewalAlarm {
 impl RenewalAlarm {
     pub(super) fn new(trust: Trust, registry: &mut Registry) -> Self {
         let gauge = Gauge::default();
+        // metrics.md#certificates: gauge
         let help = "1 while expired node certificates are accepted because renewal is failing";
         registry.register("meshgate_expired_certificates_accepted", help, gauge.clone());
         RenewalAlarm { trust, gauge, over: Arc::default() }

@@ -1,24 +1,75 @@
-//! `metrics.md`, compared with a running peer and with the source.
+//! The tables of `metrics.md`, generated from the source and compared with a running peer.
+//!
+//! The name and the description of a metric are the literals that register it. Its type and labels are spread over
+//! Rust types and collectors, so a comment above the registration states them, with the section of the page:
+//!
+//! ```text
+//! // metrics.md#tunnel: counter by peer, reason
+//! let help = "Failures of the tunnel to a peer, by reason. Starts at 0";
+//! registry.register("meshgate_tunnel_peer_failures", help, failures.clone());
+//! ```
 //!
 //! A peer exports a labelled metric only once it has a series, and some metrics exist only on a cluster or with
-//! capture. The source covers those.
+//! capture. The labels of those are only compared with the source.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::page::{Page, assert_same};
+use crate::page::{Page, assert_same, code_list, table};
 use crate::{peer, source};
 
-struct Documented {
+const MARKER: &str = "// metrics.md#";
+
+struct Metric {
+    /// The name in the Prometheus text format.
+    name: String,
+    section: String,
     kind: String,
-    labels: BTreeSet<String>,
+    labels: Vec<String>,
+    help: String,
 }
 
-fn documented() -> BTreeMap<String, Documented> {
-    let entry = |row: Vec<String>| {
-        let labels = row[2].split(", ").filter(|label| !label.is_empty()).map(str::to_owned).collect();
-        (row[0].clone(), Documented { kind: row[1].clone(), labels })
-    };
-    Page::open("metrics.md").rows("Metric").into_iter().map(entry).collect()
+impl Metric {
+    /// Reads the metric whose comment starts at the offset `at` of a source file.
+    fn read(file: &str, at: usize) -> Self {
+        let (comment, code) = file[at + MARKER.len()..].split_once('\n').unwrap();
+        let (section, shape) = comment.split_once(": ").unwrap_or_else(|| panic!("no type in `{comment}`"));
+        let (kind, labels) = shape.split_once(" by ").unwrap_or((shape, ""));
+        let (kind, suffix) = match kind {
+            "counter" => (kind, "_total"),
+            "info" => ("gauge", "_info"),
+            "gauge" | "histogram" => (kind, ""),
+            _ => panic!("unknown type in `{comment}`"),
+        };
+        let name = source::identifiers(code, "").next().unwrap();
+        let (_, arguments) = code.split_once(&format!("\"{name}\",")).unwrap_or_else(|| panic!("no help for {name}"));
+        let prefix = source::literals_after(file, "sub_registry_with_prefix(").next();
+        let prefix = prefix.map(|prefix| format!("{prefix}_")).unwrap_or_default();
+        let statement = arguments.split(";\n").next().unwrap();
+        let units = [("Unit::Seconds", "_seconds"), ("Unit::Bytes", "_bytes")];
+        let unit = units.into_iter().find(|(unit, _)| statement.contains(unit)).map_or("", |(_, suffix)| suffix);
+        Metric {
+            name: format!("{prefix}{name}{unit}{suffix}"),
+            section: section.to_owned(),
+            kind: kind.to_owned(),
+            labels: labels.split_terminator(", ").map(str::to_owned).collect(),
+            help: source::string_argument(file, file.len() - arguments.len()),
+        }
+    }
+
+    fn row(&self) -> [String; 4] {
+        [format!("`{}`", self.name), self.kind.clone(), code_list(&self.labels), self.help.clone()]
+    }
+}
+
+/// The metrics that have a comment in a source file.
+fn described(file: &str) -> impl Iterator<Item = Metric> {
+    file.match_indices(MARKER).map(move |(at, _)| Metric::read(file, at))
+}
+
+/// All metrics, by name.
+fn all() -> BTreeMap<String, Metric> {
+    let files = source::read_all("node");
+    files.iter().flat_map(|file| described(file)).map(|metric| (metric.name.clone(), metric)).collect()
 }
 
 /// A name without the suffixes that the registry may add for its type and unit.
@@ -47,15 +98,32 @@ fn declares(file: &str, labels: &BTreeSet<String>) -> bool {
 }
 
 #[test]
+fn the_page_lists_every_metric() {
+    let (mut page, metrics) = (Page::open("metrics.md"), all());
+    for section in BTreeSet::from_iter(metrics.values().map(|metric| &metric.section)) {
+        let rows = metrics.values().filter(|metric| metric.section == *section).map(Metric::row);
+        page.fill(section, &table(["Metric", "Type", "Labels", "Description"], rows));
+    }
+    page.assert_current();
+    page.assert_lists("Metric", metrics.keys());
+    for note in page.text.lines().filter_map(|line| line.strip_prefix("- `meshgate_")) {
+        let name = format!("meshgate_{}", note.split('`').next().unwrap());
+        assert!(metrics.contains_key(&name), "the page has a note on {name}, which is not in the code");
+    }
+}
+
+#[test]
 fn the_page_matches_a_running_peer() {
-    let (documented, exported) = (documented(), &peer::OUTPUT.metrics);
-    let families = Vec::from_iter(exported.split("# TYPE ").skip(1));
+    let (metrics, exported) = (all(), &peer::OUTPUT.metrics);
+    let families = Vec::from_iter(exported.split("# HELP ").skip(1));
     assert!(!families.is_empty(), "{exported}");
     for family in families {
         let mut lines = family.lines();
-        let (name, kind) = lines.next().unwrap().split_once(' ').unwrap();
-        let metric = documented.get(name).unwrap_or_else(|| panic!("{name} is not on the page"));
-        assert_eq!(metric.kind, kind, "{name}");
+        let (name, help) = lines.next().unwrap().split_once(' ').unwrap();
+        let metric = metrics.get(name).unwrap_or_else(|| panic!("{name} has no `{MARKER}` comment"));
+        // The registry adds a full stop, and a collector does not.
+        assert_eq!(metric.help, help.trim_end_matches('.'), "{name}");
+        assert_eq!(lines.next().unwrap(), format!("# TYPE {name} {}", metric.kind));
         for sample in lines.filter(|line| line.starts_with(name)) {
             let pairs = sample.split_once('{').map_or("", |(_, pairs)| pairs).split("\",");
             let labels = pairs.filter_map(|pair| Some(pair.split_once('=')?.0)).filter(|label| *label != "le");
@@ -65,14 +133,14 @@ fn the_page_matches_a_running_peer() {
 }
 
 #[test]
-fn the_page_matches_the_source() {
-    let documented = documented();
+fn the_comments_match_the_source() {
     let files = source::read_all("node");
-    let stems = files.iter().flat_map(|file| registered(file).into_iter().map(move |stem| (stem, file)));
-    let file_of = BTreeMap::from_iter(stems);
-    assert_same("metrics", documented.keys().map(|name| stem(name)), file_of.keys().cloned());
-    for (name, metric) in &documented {
-        assert_eq!(metric.kind == "counter", name.ends_with("_total"), "the type of {name}");
-        assert!(declares(file_of[&stem(name)], &metric.labels), "the labels of {name}");
+    let commented = all().into_keys().map(|name| stem(&name));
+    let what = format!("metrics, each of which needs a comment `{MARKER}SECTION: TYPE by LABEL, LABEL`");
+    assert_same(&what, commented, files.iter().flat_map(|file| registered(file)));
+    for file in &files {
+        for metric in described(file) {
+            assert!(declares(file, &BTreeSet::from_iter(metric.labels)), "the labels of {}", metric.name);
+        }
     }
 }

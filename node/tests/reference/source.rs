@@ -33,6 +33,19 @@ pub fn literals_after<'a>(text: &'a str, before: &'a str) -> impl Iterator<Item 
     text.split(before).skip(1).filter_map(|rest| rest.trim_start().strip_prefix('"')?.split('"').next())
 }
 
+/// The value of the argument at the offset `at`: a string literal, or a variable that an earlier `let` binds to one.
+pub fn string_argument(text: &str, at: usize) -> String {
+    let (before, argument) = (&text[..at], text[at..].trim_start());
+    let literal = argument.strip_prefix('"').unwrap_or_else(|| {
+        let variable = argument.split([',', ')']).next().unwrap();
+        let value = before.rsplit_once(&format!("let {variable} =")).map(|(_, value)| value.trim_start());
+        value.and_then(|value| value.strip_prefix('"')).unwrap_or_else(|| panic!("`{variable}` is no string literal"))
+    });
+    let value = String::from_iter(literal.split('"').next().unwrap().split("\\\n").map(str::trim_start));
+    assert!(!value.contains(['\\', '\n']), "an escape or a line break in `{value}`");
+    value
+}
+
 /// The string literals that start with `prefix` and consist of one identifier.
 pub fn identifiers<'a>(text: &'a str, prefix: &'a str) -> impl Iterator<Item = &'a str> {
     let is_identifier = |piece: &&str| piece.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');

@@ -91,23 +91,41 @@ impl TunnelMetrics {
     pub fn register(&self, registry: &mut Registry) {
         registry.register_collector(Box::new(self.peers.clone()));
         let tunnel = registry.sub_registry_with_prefix("meshgate_tunnel");
-        tunnel.register("gso_enabled", "1 if UDP segmentation offload (GSO) is available", self.gso_enabled.clone());
-        tunnel.register("streams_opened", "Streams opened", self.streams_opened.clone());
+        // metrics.md#tunnel: gauge
+        let help = "1 if the kernel segments UDP packets (generic segmentation offload)";
+        tunnel.register("gso_enabled", help, self.gso_enabled.clone());
+        // metrics.md#tunnel: counter
+        let help = "Streams that this peer opened";
+        tunnel.register("streams_opened", help, self.streams_opened.clone());
         let wait = self.stream_open_wait.clone();
+        // metrics.md#tunnel: histogram
         tunnel.register_with_unit("stream_open_wait", "Time spent waiting to open a stream", Unit::Seconds, wait);
-        tunnel.register("dials", "Connections dialled, by result", self.dials.clone());
-        tunnel.register("failures", "Outbound streams that failed, by reason", self.failures.clone());
-        tunnel.register("hosted", "Inbound streams from peers, by result", self.hosted.clone());
-        let help = "Workload identity proofs sent to peers, by result";
+        // metrics.md#tunnel: counter by reason
+        let help = "Connection attempts, by result. Starts at 0 for `failed`, `tcp_failed` and `gossip_failed`";
+        tunnel.register("dials", help, self.dials.clone());
+        // metrics.md#tunnel: counter by reason
+        let help = "Requests that failed in the tunnel or were refused by the other peer. Starts at 0";
+        tunnel.register("failures", help, self.failures.clone());
+        // metrics.md#tunnel: counter by reason
+        let help = "Inbound streams from other peers, by result";
+        tunnel.register("hosted", help, self.hosted.clone());
+        // metrics.md#tunnel: counter by reason
+        let help = "Workload identities presented to other peers, by result. Starts at 0 for failures";
         tunnel.register("identities_shown", help, self.shown.clone());
-        let help = "Workload identity proofs from peers: `ok`, or the reason for rejection";
+        // metrics.md#tunnel: counter by reason
+        let help = "Workload identities that other peers presented: `ok`, or why they were rejected";
         tunnel.register("identities_heard", help, self.heard.clone());
-        tunnel.register("gossip_dropped", "Gossip messages dropped", self.gossip_dropped.clone());
+        // metrics.md#tunnel: counter
+        let help = "Gossip messages that the tunnel dropped";
+        tunnel.register("gossip_dropped", help, self.gossip_dropped.clone());
+        // metrics.md#tunnel: gauge
         let help = "Relayed TCP connections that have lost their tunnel connection, and wait for another";
         tunnel.register("streams_waiting", help, self.resume.waiting.clone());
-        let help = "Relayed TCP connections that went on with another tunnel connection, by reason";
+        // metrics.md#tunnel: counter by reason
+        let help = "Relayed TCP connections that went on with another tunnel connection, by reason. Starts at 0";
         tunnel.register("streams_resumed", help, self.resume.resumed.clone());
-        let help = "Relayed TCP connections that were reset because they could not be resumed, by reason";
+        // metrics.md#tunnel: counter by reason
+        let help = "Relayed TCP connections that were reset because they could not be resumed, by cause. Starts at 0";
         tunnel.register("streams_lost", help, self.resume.lost.clone());
     }
 

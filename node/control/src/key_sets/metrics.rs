@@ -21,13 +21,15 @@ impl Metrics {
         let results = [None, Some(FailureKind::Address), Some(FailureKind::Connection), Some(FailureKind::Response)];
         let metrics =
             Metrics { fetches: at_zero(results.map(label)), key_sets: Gauge::default(), failing: Gauge::default() };
-        registry.register("meshgate_key_set_fetches", "Fetches of token issuers' keys", metrics.fetches.clone());
-        registry.register(
-            "meshgate_key_sets",
-            "Key sets that this peer fetches as the leader",
-            metrics.key_sets.clone(),
-        );
-        registry.register("meshgate_key_sets_failing", "Key sets whose last fetch failed", metrics.failing.clone());
+        // metrics.md#route-policies: counter by result
+        let help = "Fetches of token issuers' keys by the leader, by result";
+        registry.register("meshgate_key_set_fetches", help, metrics.fetches.clone());
+        // metrics.md#route-policies: gauge
+        let help = "Key sets of token issuers that this peer fetches, or 0 unless it is the leader";
+        registry.register("meshgate_key_sets", help, metrics.key_sets.clone());
+        // metrics.md#route-policies: gauge
+        let help = "Key sets whose last fetch failed. Their last good keys stay in use";
+        registry.register("meshgate_key_sets_failing", help, metrics.failing.clone());
         metrics
     }
 

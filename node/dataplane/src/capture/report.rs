@@ -37,9 +37,11 @@ impl CaptureStatusHandle {
 
     /// Registers the capture metrics.
     pub fn register(&self, registry: &mut Registry) {
-        let help = "Service ports whose connections are captured on this node";
+        // metrics.md#traffic-between-pods: gauge
+        let help = "Service ports that are captured on this node. Only with `capture`";
         registry.register("meshgate_captured_services", help, self.services.clone());
-        let help = "1 while capture is failing; the log gives the reason";
+        // metrics.md#traffic-between-pods: gauge
+        let help = "1 while capture does not work on this node, and the log says why. Only with `capture`";
         registry.register("meshgate_capture_broken", help, self.broken.clone());
     }
 

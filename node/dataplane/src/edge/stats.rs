@@ -76,18 +76,22 @@ impl Collector for StatsCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let read = |counter: &AtomicU64| ConstCounter::new(counter.load(Ordering::Relaxed));
         let accepted = read(&self.0.accepted);
-        let help = "Client connections accepted";
+        // metrics.md#client-connections: counter
+        let help = "Accepted client connections";
         let descriptor = encoder.encode_descriptor("meshgate_connections_accepted", help, None, accepted.metric_type());
         accepted.encode(descriptor?)?;
         let captured = read(&self.0.captured);
-        let help = "Connections to Services captured by this peer";
+        // metrics.md#traffic-between-pods: counter
+        let help = "Connections that capture redirected to this peer";
         let descriptor = encoder.encode_descriptor("meshgate_connections_captured", help, None, captured.metric_type());
         captured.encode(descriptor?)?;
         let failed = read(&self.0.handshakes_failed);
+        // metrics.md#client-connections: counter
         let help = "Client TLS handshakes that failed or timed out";
         let descriptor = encoder.encode_descriptor("meshgate_tls_handshakes_failed", help, None, failed.metric_type());
         failed.encode(descriptor?)?;
         let floods = read(&self.0.floods);
+        // metrics.md#client-connections: counter
         let help = "HTTP/2 and HTTP/3 connections closed for a flood of control frames or of aborted requests";
         floods.encode(encoder.encode_descriptor(
             "meshgate_connections_flooded",
@@ -102,7 +106,8 @@ impl Collector for StatsCollector {
             ("no_descriptors", &self.0.no_descriptors),
             ("not_captured", &self.0.not_captured),
         ];
-        let help = "Client connections that were closed immediately or could not be accepted";
+        // metrics.md#client-connections: counter by reason
+        let help = "Client connections that were closed immediately or not accepted, by reason. Starts at 0";
         let kind = accepted.metric_type();
         let mut family = encoder.encode_descriptor("meshgate_connections_refused", help, None, kind)?;
         for (reason, counter) in refused {

@@ -67,7 +67,9 @@ impl JoinService {
         registry: &mut Registry,
     ) -> Self {
         let answers = Family::default();
-        registry.register("meshgate_joins", "Join and renewal requests from nodes, by result", Family::clone(&answers));
+        // metrics.md#certificates: counter by result
+        let help = "Requests for a node certificate: `ok`, `refused` or `unavailable`. Only on a cluster's reconcilers";
+        registry.register("meshgate_joins", help, Family::clone(&answers));
         let (reviews, rates) = (Semaphore::new(MAX_REVIEWS), Mutex::new(JoinRateLimiter::new(Instant::now())));
         JoinService(Arc::new(Inner { ca, reviewer, seeds: Box::new(seeds), reviews, rates, results: answers }))
     }

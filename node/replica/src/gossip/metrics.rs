@@ -38,22 +38,29 @@ impl GossipMetrics {
     /// Registers the metrics under the prefix `meshgate_gossip`.
     pub fn register(&self, registry: &mut Registry) {
         let gossip = registry.sub_registry_with_prefix("meshgate_gossip");
-        gossip.register("peers", "Instances in the member list, by state", self.peers.clone());
-        gossip.register_with_unit("traffic", "Gossip sent and received", Unit::Bytes, self.bytes.clone());
+        // metrics.md#gossip: gauge by state
+        let help = "Processes that gossip knows: `alive` or `dead`. A restarted peer counts twice for a while";
+        gossip.register("peers", help, self.peers.clone());
+        // metrics.md#gossip: counter by direction
+        let help = "Bytes of gossip sent and received";
+        gossip.register_with_unit("traffic", help, Unit::Bytes, self.bytes.clone());
+        // metrics.md#gossip: counter by direction
         gossip.register("messages", "Gossip messages sent and received", self.messages.clone());
-        gossip.register("dropped", "Gossip messages dropped", self.dropped.clone());
-        gossip.register(
-            "unverified_values",
-            "Gossip values ignored because they failed verification, by reason",
-            self.unverified.clone(),
-        );
-        gossip.register("surplus", "Unknown keys and unsigned instance IDs dropped", self.surplus.clone());
-        gossip.register("restarts", "Restarts of gossip after a failure", self.restarts.clone());
-        gossip.register(
-            "over_limit",
-            "Instances left out of the member list because it is full",
-            self.over_limit.clone(),
-        );
+        // metrics.md#gossip: counter by reason
+        let help = "Gossip messages that were dropped, by reason";
+        gossip.register("dropped", help, self.dropped.clone());
+        // metrics.md#gossip: counter by reason
+        let help = "Values ignored because they could not be verified as their node's own";
+        gossip.register("unverified_values", help, self.unverified.clone());
+        // metrics.md#gossip: counter
+        let help = "Fabricated keys and members that were dropped";
+        gossip.register("surplus", help, self.surplus.clone());
+        // metrics.md#gossip: counter
+        let help = "Times that gossip had to restart";
+        gossip.register("restarts", help, self.restarts.clone());
+        // metrics.md#gossip: gauge
+        let help = "Members that gossip leaves out because its list is full";
+        gossip.register("over_limit", help, self.over_limit.clone());
     }
 
     /// The number of values that were ignored, for any reason.

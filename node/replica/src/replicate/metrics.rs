@@ -99,38 +99,44 @@ impl Metrics {
             missing_keys: Gauge::default(),
         };
         let m = &metrics;
-        registry.register("meshgate_config_applied_epoch", "Epoch of the applied snapshot", m.applied_epoch.clone());
-        registry.register("meshgate_config_applied_rev", "Revision of the applied snapshot", m.applied_rev.clone());
-        registry.register(
-            "meshgate_config_apply_duration_seconds",
-            "Time from receiving an update to swapping the table",
-            m.apply_seconds.clone(),
-        );
-        registry.register(
-            "meshgate_config_rejected",
-            "Rejected updates and corrupt parts of the state folder, by reason",
-            m.rejected.clone(),
-        );
-        registry.register(
-            "meshgate_config_held_resources",
-            "Held-back resources, whose previous version is still served",
-            m.held.clone(),
-        );
-        registry.register("meshgate_config_resources", "Resources in the snapshot", m.resources.clone());
-        registry.register("meshgate_config_snapshot_bytes", "Size of the snapshot in bytes", m.bytes.clone());
-        registry.register(
-            "meshgate_config_persist_failed",
-            "1 while the configuration cannot be persisted",
-            m.persist_failed.clone(),
-        );
-        registry.register(
-            "meshgate_config_bootstrap",
-            "Source of the first snapshot after startup",
-            m.bootstrap.clone(),
-        );
-        registry.register("meshgate_config_followers", "Peers that follow this one", m.followers.clone());
-        registry.register("meshgate_config_relayed_followers", "Followers that use a relay", m.relayed.clone());
-        registry.register("meshgate_config_sent", "Deltas and snapshots sent to followers", m.sent.clone());
+        // metrics.md#configuration: gauge
+        let help = "Epoch of the configuration being served";
+        registry.register("meshgate_config_applied_epoch", help, m.applied_epoch.clone());
+        // metrics.md#configuration: gauge
+        let help = "Revision of the configuration being served";
+        registry.register("meshgate_config_applied_rev", help, m.applied_rev.clone());
+        // metrics.md#configuration: histogram
+        let help = "Time from receiving a revision to serving it";
+        registry.register("meshgate_config_apply_duration_seconds", help, m.apply_seconds.clone());
+        // metrics.md#configuration: counter by reason
+        let help = "Rejected revisions, and damaged files in the state directory (`disk`)";
+        registry.register("meshgate_config_rejected", help, m.rejected.clone());
+        // metrics.md#configuration: gauge
+        let help = "Resources that this peer holds back, serving their previous version if there is one";
+        registry.register("meshgate_config_held_resources", help, m.held.clone());
+        // metrics.md#configuration: gauge
+        let help = "Resources in the snapshot of the configuration";
+        registry.register("meshgate_config_resources", help, m.resources.clone());
+        // metrics.md#configuration: gauge
+        let help = "Size of the snapshot of the configuration";
+        registry.register("meshgate_config_snapshot_bytes", help, m.bytes.clone());
+        // metrics.md#configuration: gauge
+        let help = "1 while the configuration cannot be stored on disk";
+        registry.register("meshgate_config_persist_failed", help, m.persist_failed.clone());
+        // metrics.md#configuration: counter by source
+        let help = "Origin of the first configuration after startup: `disk`, `leader`, `peer`, or `own` if this peer \
+            compiled it";
+        registry.register("meshgate_config_bootstrap", help, m.bootstrap.clone());
+        // metrics.md#configuration: gauge
+        let help = "Peers that replicate from this one, plus 1 for itself";
+        registry.register("meshgate_config_followers", help, m.followers.clone());
+        // metrics.md#configuration: gauge
+        let help = "On the leader, the gateways that follow a relay";
+        registry.register("meshgate_config_relayed_followers", help, m.relayed.clone());
+        // metrics.md#configuration: counter by kind
+        let help = "Updates sent to the peers that replicate from this one: `delta` or `snapshot`";
+        registry.register("meshgate_config_sent", help, m.sent.clone());
+        // metrics.md#configuration: gauge
         registry.register(
             "meshgate_config_missing_keys",
             "Private keys that listeners need and this peer does not have",

@@ -41,11 +41,16 @@ fn label(reason: &'static str) -> [(&'static str, &'static str); 1] {
 
 impl Metrics {
     pub(super) fn register(&self, registry: &mut Registry) {
+        // metrics.md#tunnel: gauge
         let help = "Relayed TCP connections of which the helper has a copy, so that they outlive a crash";
         registry.register("meshgate_relays_protected", help, self.protected.clone());
-        let help = "Relayed connections and flows that this process has taken over from an earlier one, by reason";
+        // metrics.md#tunnel: counter by reason
+        let help = "Connections and flows that this process has taken over from an earlier one, after an `upgrade` or \
+            a `crash`. Starts at 0";
         registry.register("meshgate_relays_adopted", help, self.adopted.clone());
-        let help = "Connections that the helper has kept through a crash, but that had to be reset, by reason";
+        // metrics.md#tunnel: counter by reason
+        let help = "Connections that the helper has kept through a crash, but that had to be reset, by cause. Starts \
+            at 0";
         registry.register("meshgate_relays_lost", help, self.lost.clone());
     }
 

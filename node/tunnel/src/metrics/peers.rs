@@ -265,27 +265,42 @@ impl<'a> PeerFamily<'a> {
 }
 
 fn encode_gauges(encoder: &mut DescriptorEncoder<'_>, listed: &Listed) -> fmt::Result {
+    // metrics.md#tunnel: gauge by peer
     let family = PeerFamily::new("meshgate_tunnel_connections", "Open tunnel connections to a peer");
     family.encode(encoder, listed, |peer| Some(ConstGauge::new(peer.connections?.count)))?;
-    let family = PeerFamily::new("meshgate_tunnel_streams_active", "Active streams to a peer");
+    // metrics.md#tunnel: gauge by peer
+    let help = "Streams in use to a peer";
+    let family = PeerFamily::new("meshgate_tunnel_streams_active", help);
     family.encode(encoder, listed, |peer| Some(ConstGauge::new(peer.connections?.streams)))?;
-    let family = PeerFamily::new("meshgate_tunnel_rtt", "Smoothed round-trip time").with_unit(Unit::Seconds);
+    // metrics.md#tunnel: gauge by peer
+    let help = "Smoothed round-trip time to a peer";
+    let family = PeerFamily::new("meshgate_tunnel_rtt", help).with_unit(Unit::Seconds);
     family.encode(encoder, listed, |peer| Some(ConstGauge::new(peer.path()?.rtt.as_secs_f64())))?;
+    // metrics.md#tunnel: gauge by peer
     let family = PeerFamily::new("meshgate_tunnel_path_mtu", "Path MTU to a peer").with_unit(Unit::Bytes);
     family.encode(encoder, listed, |peer| Some(ConstGauge::new(peer.path()?.mtu)))?;
-    let family = PeerFamily::new("meshgate_tunnel_fallback", "1 if UDP to a peer is blocked and the tunnel uses TCP");
+    // metrics.md#tunnel: gauge by peer
+    let help = "1 if the tunnel to a peer uses TCP because UDP is blocked";
+    let family = PeerFamily::new("meshgate_tunnel_fallback", help);
     family
         .encode(encoder, listed, |peer| Some(ConstGauge::new(u64::from(peer.path()?.transport == Transport::Tcp))))?;
-    let family = PeerFamily::new("meshgate_tunnel_cwnd", "Congestion window").with_unit(Unit::Bytes);
+    // metrics.md#tunnel: gauge by peer
+    let help = "Congestion window of the tunnel to a peer";
+    let family = PeerFamily::new("meshgate_tunnel_cwnd", help).with_unit(Unit::Bytes);
     family.encode(encoder, listed, |peer| Some(ConstGauge::new(peer.path()?.congestion_window)))
 }
 
 fn encode_counters(encoder: &mut DescriptorEncoder<'_>, listed: &Listed) -> fmt::Result {
-    let family = PeerFamily::new("meshgate_tunnel_sent_packets", "Packets sent to a peer");
+    // metrics.md#tunnel: counter by peer
+    let help = "Packets sent to a peer, without gossip";
+    let family = PeerFamily::new("meshgate_tunnel_sent_packets", help);
     family.encode(encoder, listed, |peer| Some(ConstCounter::new(peer.packets?.sent)))?;
-    let family = PeerFamily::new("meshgate_tunnel_lost_packets", "Packets lost on the way to a peer");
+    // metrics.md#tunnel: counter by peer
+    let help = "Packets to a peer that were lost, without gossip. Starts at 0 with the first connection";
+    let family = PeerFamily::new("meshgate_tunnel_lost_packets", help);
     family.encode(encoder, listed, |peer| Some(ConstCounter::new(peer.packets?.lost)))?;
-    let help = "Failures of the tunnel to a peer, by reason";
+    // metrics.md#tunnel: counter by peer, reason
+    let help = "Failures of the tunnel to a peer, by reason. Starts at 0";
     let mut family = encoder.encode_descriptor("meshgate_tunnel_peer_failures", help, None, MetricType::Counter)?;
     for (node, peer) in listed {
         for (reason, count) in PEER_FAILURES.into_iter().zip(peer.failures) {
@@ -296,22 +311,26 @@ fn encode_counters(encoder: &mut DescriptorEncoder<'_>, listed: &Listed) -> fmt:
 }
 
 fn encode_totals(encoder: &mut DescriptorEncoder<'_>, paths: &[Path], packets: Packets) -> fmt::Result {
-    let help = "Peers to which there is a tunnel, by transport";
+    // metrics.md#tunnel: gauge by transport
+    let help = "Peers to which there is a tunnel: `quic` or `tcp`";
     let mut family = encoder.encode_descriptor("meshgate_tunnel_connected_peers", help, None, MetricType::Gauge)?;
     let over_tcp = paths.iter().filter(|path| path.transport == Transport::Tcp).count();
     for (transport, count) in [("quic", paths.len() - over_tcp), ("tcp", over_tcp)] {
         ConstGauge::new(count as u64).encode(family.encode_family(&[("transport", transport)])?)?;
     }
-    let help = "Packets to all peers: those sent, and those of them that were lost";
+    // metrics.md#tunnel: counter by result
+    let help = "Packets to all peers: `sent`, and those of them that were `lost`. Starts at 0";
     let mut family = encoder.encode_descriptor("meshgate_tunnel_packets", help, None, MetricType::Counter)?;
     for (result, count) in [("sent", packets.sent), ("lost", packets.lost)] {
         ConstCounter::new(count).encode(family.encode_family(&[("result", result)])?)?;
     }
     let slowest = paths.iter().map(|path| path.rtt).max().unwrap_or_default();
+    // metrics.md#tunnel: gauge
     let help = "The longest round-trip time of any tunnel, or 0 without one";
     let gauge = encoder.encode_descriptor("meshgate_tunnel_max_rtt", help, Some(&Unit::Seconds), MetricType::Gauge)?;
     ConstGauge::new(slowest.as_secs_f64()).encode(gauge)?;
     let narrowest = paths.iter().map(|path| path.mtu).filter(|mtu| *mtu > 0).min().unwrap_or_default();
+    // metrics.md#tunnel: gauge
     let help = "The smallest path MTU of any tunnel, or 0 without one";
     let gauge =
         encoder.encode_descriptor("meshgate_tunnel_min_path_mtu", help, Some(&Unit::Bytes), MetricType::Gauge)?;

@@ -93,7 +93,8 @@ impl Sources {
 
     /// Registers the counter of refused claims.
     pub(crate) fn register(&self, registry: &mut Registry) {
-        let help = "Tunnel streams refused because the sending peer may not claim the source pod's identity, by reason";
+        // metrics.md#traffic-between-pods: counter by reason
+        let help = "Tunnel streams refused because the sending peer may not act for the pod that it named";
         registry.register("meshgate_sources_refused", help, self.refused.clone());
     }
 

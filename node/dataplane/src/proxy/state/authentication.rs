@@ -154,6 +154,7 @@ impl Default for Authentication {
 impl Authentication {
     /// Adds the metrics to a registry.
     pub fn register(&self, registry: &mut Registry) {
+        // metrics.md#route-policies: counter by event
         let help = "Events of the JWT, OIDC and API key filters that no request's reason shows";
         registry.register("meshgate_authentication_events", help, self.events.clone());
     }

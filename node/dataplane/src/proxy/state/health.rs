@@ -94,12 +94,19 @@ impl Health {
     /// Registers the metrics.
     pub fn register(&self, registry: &mut Registry) {
         let HealthMetrics { probes, skipped, ignored, unhealthy } = &self.0.metrics;
-        registry.register("meshgate_health_probes", "Health probes that this peer made, by result", probes.clone());
+        // metrics.md#route-policies: counter by result
+        let help = "Health probes that this peer made: `passed`, `failed`, or `not_made` for lack of a socket or of \
+            TLS material";
+        registry.register("meshgate_health_probes", help, probes.clone());
+        // metrics.md#route-policies: gauge
         let help = "Pairs of health check and endpoint that this peer does not probe because it is at its limit";
         registry.register("meshgate_health_probes_skipped", help, skipped.clone());
+        // metrics.md#route-policies: counter
         let help = "Requests for which the health check was ignored because every endpoint failed it";
         registry.register("meshgate_health_checks_ignored", help, ignored.clone());
-        let help = "Endpoints that fail at least one health check, as this peer knows them";
+        // metrics.md#route-policies: gauge by backend
+        let help = "Endpoints that fail at least one health check, as this peer knows them. Absent while there are \
+            none";
         registry.register("meshgate_unhealthy_endpoints", help, unhealthy.clone());
     }
 

@@ -186,7 +186,10 @@ impl PeerCalls {
 
     /// Registers the counter of calls.
     pub fn register(&self, registry: &mut Registry) {
-        registry.register("meshgate_peer_calls", "Calls to other peers, by topic and result", self.calls.clone());
+        // metrics.md#route-policies: counter by topic, result
+        let help = "Calls to other peers. `topic` is `rate_limit`, `login` or `health`; `result` is `ok`, `failed` or \
+            `timeout`";
+        registry.register("meshgate_peer_calls", help, self.calls.clone());
     }
 
     /// The owners in a node set, or all.

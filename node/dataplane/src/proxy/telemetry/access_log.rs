@@ -347,6 +347,7 @@ struct DroppedLinesCollector(Arc<AtomicU64>);
 impl Collector for DroppedLinesCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let dropped = ConstCounter::new(self.0.load(Ordering::Relaxed));
+        // metrics.md#process: counter
         let help = "Access log lines dropped because the output could not keep up";
         let descriptor = encoder.encode_descriptor("meshgate_access_log_dropped", help, None, dropped.metric_type())?;
         dropped.encode(descriptor)

@@ -136,11 +136,14 @@ pub(crate) fn account_of(table: &Table, address: IpAddr) -> Option<String> {
 impl CallerMetrics {
     /// Creates and registers the metrics.
     pub(crate) fn new(registry: &mut Registry, limits: &SeriesLimits) -> Self {
-        let help = "HTTP requests from pods to Services, by the service accounts of the source and destination pods";
+        // metrics.md#traffic-between-pods: counter by reporter, source, destination, service, code_class
+        let help = "Finished HTTP requests from pods to Services";
         let requests = limits.family(registry, "meshgate_mesh_requests", help, MAX_SERIES);
-        let help = "Duration of HTTP requests from pods to Services, from the request head to the end of the response";
+        // metrics.md#traffic-between-pods: histogram by reporter, source, destination, service
+        let help = "Time from the headers of a pod's request to a Service to the end of the response";
         let durations = limits.family(registry, "meshgate_mesh_request_duration_seconds", help, MAX_DURATIONS);
-        let help = "Body bytes of HTTP requests (sent) and responses (received) between pods and Services";
+        // metrics.md#traffic-between-pods: counter by reporter, source, destination, service, direction
+        let help = "Bytes of request bodies (`sent`) and response bodies (`received`) between pods and Services";
         let bytes = limits.family(registry, "meshgate_mesh_bytes", help, MAX_SERIES);
         CallerMetrics { requests, durations, bytes }
     }

@@ -301,11 +301,13 @@ impl ProxyMetrics {
         let pick = |via: Via| picks.get_or_create_owned(&PickLabels { via: via.name() });
         let (limits, backends) = (SeriesLimits::new(table), Arc::new(BackendLog::new(table)));
         limits.register_overflow(registry);
-        let duration = "Duration of HTTP requests, from the request head to the end of the response";
-        let ejections = "Temporary ejections of endpoints from load balancing after consecutive failures";
+        let duration = "Time from the headers of an HTTP request to the end of the response";
+        let ejections = "Endpoints ejected from load balancing for a while, after consecutive failures";
         let metrics = ProxyMetrics {
             failures: RouteFailures::new(),
+            // metrics.md#http-requests: counter by reporter, gateway, route, rule, backend, code_class, protocol, reason
             requests: limits.family(registry, "meshgate_http_requests", "Finished HTTP requests", MAX_REQUEST_SERIES),
+            // metrics.md#http-requests: histogram by reporter, gateway, route, backend
             durations: limits.family(registry, "meshgate_http_request_duration_seconds", duration, MAX_DURATION_SERIES),
             routes: RouteMetrics::register(registry, &limits),
             own_time: Latency::default(),
@@ -313,6 +315,7 @@ impl ProxyMetrics {
             mirrors: Family::default(),
             dropped_trailers: at_zero(["sent", "received"].map(|direction| [("direction", direction)])),
             trailer_timeouts: at_zero(["sent", "received"].map(|direction| [("direction", direction)])),
+            // metrics.md#http-requests: counter by backend
             ejections: limits.family(registry, "meshgate_endpoint_ejections", ejections, MAX_EJECTION_SERIES),
             picked: [pick(Via::Local), pick(Via::Tunnel), pick(Via::Direct), pick(Via::Fallback)],
             picks: picks.clone(),
@@ -332,19 +335,26 @@ impl ProxyMetrics {
     }
 
     fn register(&self, registry: &mut Registry) {
-        let help = "Time from the request head to the response head, excluding the time spent waiting for backends";
+        // metrics.md#http-requests: histogram
+        let help = "Time spent in meshgate until the response headers, without waiting for backends";
         registry.register("meshgate_proxy_duration_seconds", help, self.own_time.clone());
-        let help = "Retries that were made or that the retry budget prevented, by reason and outcome";
+        // metrics.md#http-requests: counter by reason, outcome
+        let help = "Retries that were made or prevented, by their cause. Starts at 0 for `over_budget`";
         registry.register("meshgate_http_retries", help, self.retries.clone());
+        // metrics.md#http-requests: counter by outcome
         registry.register("meshgate_http_mirrors", "Mirrored requests, by outcome", self.mirrors.clone());
-        let help = "Messages whose trailers were dropped, because they went on over HTTP/1 without chunks";
+        // metrics.md#http-requests: counter by direction
+        let help = "Messages that lost their trailers, because they went on over HTTP/1 without chunks. Starts at 0";
         registry.register("meshgate_http_trailers_dropped", help, self.dropped_trailers.clone());
-        let help = "Messages with a length whose stream was no longer read for trailers, because it did not end";
+        // metrics.md#http-requests: counter by direction
+        let help = "Messages whose stream was still open a second after their last byte. Starts at 0";
         registry.register("meshgate_http_trailer_timeouts", help, self.trailer_timeouts.clone());
-        let help = "Endpoints picked by the load balancer, by how they are reached";
-        registry.register("meshgate_picks", help, self.picks.clone());
-        let help = "Failed TLS handshakes with clients, by reason";
+        // metrics.md#http-requests: counter by via
+        registry.register("meshgate_picks", "Endpoints picked, by how they are reached", self.picks.clone());
+        // metrics.md#client-connections: counter by reason
+        let help = "Client TLS handshakes that failed or timed out, by cause. Starts at 0";
         registry.register("meshgate_tls_handshake_failures", help, self.handshakes.clone());
+        // metrics.md#client-connections: gauge
         registry.register("meshgate_connections_active", "Open client connections", self.connections.clone());
     }
 

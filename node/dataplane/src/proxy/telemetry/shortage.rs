@@ -50,6 +50,8 @@ pub(super) fn register(registry: &mut Registry) {
     for reason in REASONS {
         FAILURES.get_or_create_owned(&[("reason", reason)]);
     }
-    let help = "Sockets to pods that could not be opened for lack of file descriptors or ports";
+    // metrics.md#process: counter by reason
+    let help = "Sockets to pods that could not be opened: `no_descriptors`, `no_tcp_ports` or `no_udp_ports`. Starts \
+        at 0";
     registry.register("meshgate_upstream_socket_failures", help, FAILURES.clone());
 }

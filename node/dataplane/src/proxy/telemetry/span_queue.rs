@@ -65,7 +65,8 @@ impl SpanQueue {
 
     /// Exports the losses, if this is the queue for the collectors of policies.
     pub(super) fn register_for_policies(&self, registry: &mut Registry) {
-        let help = "Spans that did not reach the collector of an XTelemetryPolicy, by reason";
+        // metrics.md#route-policies: counter by reason
+        let help = "Spans that did not reach an XTelemetryPolicy's collector: `queue_full` or `export_failed`";
         registry.register("meshgate_policy_spans_lost", help, self.lost.clone());
     }
 

@@ -81,7 +81,8 @@ impl Spans {
 
     /// Registers the exporter's metrics.
     pub fn register(&self, registry: &mut Registry) {
-        let help = "Batches of spans that were lost because their export failed";
+        // metrics.md#process: counter
+        let help = "Batches of spans that were lost because their export failed. Only with `traces`";
         registry.register("meshgate_trace_export_failures", help, self.export_failures.clone());
     }
 

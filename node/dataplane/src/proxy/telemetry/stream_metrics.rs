@@ -83,15 +83,19 @@ pub struct StreamMetrics {
 impl StreamMetrics {
     /// Creates and registers the metrics.
     pub(crate) fn new(registry: &mut Registry, limits: &SeriesLimits, backends: Arc<BackendLog>) -> Self {
-        let help = "Finished TCP and TLS connections and UDP flows, by reason";
+        // metrics.md#tcp-tls-and-udp-routes: counter by gateway, route, backend, protocol, reason
+        let help = "Finished TCP and TLS connections and UDP flows, by how they ended";
         let ended = limits.family(registry, "meshgate_streams", help, MAX_SERIES);
+        // metrics.md#tcp-tls-and-udp-routes: counter by gateway, route, backend, protocol, direction
         let help = "Bytes that clients sent and received on finished TCP and TLS connections and UDP flows";
         let bytes = limits.family(registry, "meshgate_stream_bytes", help, MAX_SERIES);
         let metrics = StreamMetrics { ended, bytes, active: Family::default(), dropped: Family::default(), backends };
         metrics.dropped.get_or_create_owned(&ActiveLabels { protocol: "udp" });
+        // metrics.md#tcp-tls-and-udp-routes: gauge by protocol
         let help = "TCP and TLS connections and UDP flows that are connected to a pod";
         registry.register("meshgate_streams_active", help, metrics.active.clone());
-        let help = "UDP datagrams from clients that were dropped instead of forwarded";
+        // metrics.md#tcp-tls-and-udp-routes: counter by protocol
+        let help = "UDP datagrams that were not forwarded. Starts at 0";
         registry.register("meshgate_datagrams_dropped", help, metrics.dropped.clone());
         metrics
     }

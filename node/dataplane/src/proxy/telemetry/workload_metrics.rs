@@ -148,12 +148,16 @@ impl WorkloadConnection {
 impl WorkloadMetrics {
     /// Creates and registers the metrics.
     pub(crate) fn new(registry: &mut Registry, limits: &SeriesLimits) -> Self {
-        let help = "TCP connections and UDP flows that enrolled pods opened, by workload, path and outcome";
+        // metrics.md#ambient-mesh: counter by source, destination, protocol, path, reason
+        let help = "TCP connections and UDP flows of enrolled pods, counted when they are established (`ok`) or fail";
         let connections = limits.family(registry, "meshgate_workload_connections", help, MAX_SERIES);
-        let help = "Bytes that enrolled pods sent and received on finished TCP connections and UDP flows";
+        // metrics.md#ambient-mesh: counter by source, destination, protocol, path, direction
+        let help = "Bytes that enrolled pods `sent` and `received` as clients, added when the connection or flow ends";
         let bytes = limits.family(registry, "meshgate_workload_bytes", help, MAX_SERIES);
-        let help = "TCP connections, UDP flows and routed requests of enrolled pods that a policy denied";
+        // metrics.md#ambient-mesh: counter by source, destination, reason
+        let help = "Connections, flows and routed requests of enrolled pods that a policy denied";
         let denials = limits.family(registry, "meshgate_workload_denials", help, MAX_SERIES);
+        // metrics.md#ambient-mesh: counter by source, destination, reason
         let help = "Traffic that was allowed, but that a policy in audit mode would deny";
         let audited = limits.family(registry, "meshgate_workload_audit_denials", help, MAX_SERIES);
         WorkloadMetrics {

@@ -33,10 +33,13 @@ pub(super) struct Metrics {
 
 impl Metrics {
     pub(super) fn register(&self, registry: &mut Registry) {
+        // metrics.md#route-policies: counter by limit, result
         let help = "Requests that a rate limit has checked, by limit and result";
         registry.register("meshgate_rate_limit_requests", help, self.requests.clone());
+        // metrics.md#route-policies: counter
         let help = "Times that a rate limit used a fallback budget, because the key's owner did not reply";
         registry.register("meshgate_rate_limit_fallbacks", help, self.fallbacks.clone());
+        // metrics.md#route-policies: counter
         let help = "Keys that a rate limit forgot early, because it had too many";
         registry.register("meshgate_rate_limit_evictions", help, self.evictions.clone());
     }

@@ -56,7 +56,9 @@ impl SeriesLimits {
     }
 
     pub(crate) fn register_overflow(&self, registry: &mut Registry) {
-        let help = "Times that a metric was at its limit of series, so that something was counted as `other`";
+        // metrics.md#process: counter by metric
+        let help = "Times that a metric was at its limit of series, so that something was counted as `other`. Starts \
+            at 0";
         registry.register("meshgate_series_overflow", help, self.overflow.clone());
     }
 

@@ -68,7 +68,8 @@ struct Series {
 impl ClientLimits {
     pub(super) fn new(registry: &mut Registry) -> Self {
         let family = Family::<[(&'static str, &'static str); 1], Counter>::default();
-        let help = "Client connections and streams that were ended for a limit";
+        // metrics.md#client-connections: counter by limit
+        let help = "Client connections and streams that were ended for a limit that no response names. Starts at 0";
         registry.register("meshgate_client_limits_reached", help, family.clone());
         ClientLimits(NAMES.map(|(limit, name)| Series {
             limit,

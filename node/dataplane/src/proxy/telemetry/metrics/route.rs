@@ -329,26 +329,27 @@ impl Collector for RouteMetrics {
                 .iter()
                 .try_for_each(|(id, series)| ConstCounter::new(of(series)).encode(family.encode_family(&id.labels())?))
         };
-        total(
-            "meshgate_http_errors",
-            "HTTP responses that were 5xx or aborted",
-            &counted,
-            RouteSeries::errors_to_show,
-        )?;
-        total("meshgate_http_request_bytes", "Bytes of HTTP request bodies", &active, |of| {
-            of.counters().request_bytes.load(Relaxed)
-        })?;
-        total("meshgate_http_response_bytes", "Bytes of HTTP response bodies", &active, |of| {
-            of.counters().response_bytes.load(Relaxed)
-        })?;
+        // metrics.md#http-routes: counter by gateway, route
+        let help = "Responses with a 5xx status, and responses that the backend or meshgate aborted. Starts at 0";
+        total("meshgate_http_errors", help, &counted, RouteSeries::errors_to_show)?;
+        // metrics.md#http-routes: counter by gateway, route
+        let help = "Bytes of request bodies, added when a request ends";
+        total("meshgate_http_request_bytes", help, &active, |of| of.counters().request_bytes.load(Relaxed))?;
+        // metrics.md#http-routes: counter by gateway, route
+        let help = "Bytes of response bodies, added when a request ends";
+        total("meshgate_http_response_bytes", help, &active, |of| of.counters().response_bytes.load(Relaxed))?;
         if !active.is_empty() {
-            let help = "Finished HTTP requests, by status code";
+            // metrics.md#http-routes: counter by gateway, route, code
+            let help = "Finished requests by exact status, or `none` if the client left before the response. 500, \
+                502, 503 and 504 start at 0 with the route's first response";
             let mut family = encoder.encode_descriptor("meshgate_http_responses", help, None, MetricType::Counter)?;
             active.iter().try_for_each(|route| encode_responses(&mut family, route))?;
         }
         if !timed.is_empty() {
-            let (name, help) = ("meshgate_http_first_byte_seconds", "Time from the request head to the response head");
-            let mut family = encoder.encode_descriptor(name, help, None, MetricType::Histogram)?;
+            // metrics.md#http-routes: histogram by gateway, route
+            let help = "Time from the request headers to the response headers";
+            let mut family =
+                encoder.encode_descriptor("meshgate_http_first_byte_seconds", help, None, MetricType::Histogram)?;
             for (id, series) in timed {
                 series.counters().first_byte.0.encode(family.encode_family(&id.labels())?)?;
             }

@@ -60,7 +60,8 @@ pub(crate) struct ZoneMetrics {
 impl ZoneMetrics {
     /// Creates and registers the metric.
     pub(crate) fn new(registry: &mut Registry, limits: &SeriesLimits) -> Self {
-        let help = "Payload bytes of finished requests, connections and flows to endpoints in other zones";
+        // metrics.md#traffic-between-zones: counter by source_zone, destination_zone, protocol, direction
+        let help = "Payload bytes to and from endpoints in other zones, added when a request, connection or flow ends";
         let bytes = limits.family(registry, "meshgate_cross_zone_bytes", help, MAX_SERIES);
         ZoneMetrics { bytes, cache: ArcSwap::default() }
     }
