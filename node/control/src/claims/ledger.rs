@@ -260,6 +260,7 @@ impl Ledger {
             };
             for address in sandbox.addresses.iter().filter(|address| !is_passed_on(address)) {
                 if self.owners.availability(node, *address) == Availability::Forbidden {
+                    warn_throttled!(%pod, node, %address, "the node may not claim this address of a pod that is not read yet");
                     decisions.refuse(node, sandbox);
                 } else {
                     decisions.contested.insert(*address, node.clone());

@@ -19,6 +19,8 @@ pub(super) struct Owner {
     pub is_terminating: bool,
     /// The part of a Service's addresses that are cluster IPs.
     cluster_ips: Vec<IpAddr>,
+    /// The part of a Service's addresses that its author may have chosen freely, such as `externalIPs`.
+    chosen: Vec<IpAddr>,
 }
 
 impl Owner {
@@ -29,14 +31,17 @@ impl Owner {
                 addresses: pod.addresses.clone(),
                 is_terminating: pod.is_terminating,
                 cluster_ips: Vec::new(),
+                chosen: Vec::new(),
             }),
             Spec::Service(service) => {
                 let exposure = &service.exposure;
-                let mut addresses = [exposure.load_balancer_ips.as_slice(), &exposure.external_ips].concat();
-                addresses.extend(&service.cluster_ips);
-                addresses.extend(exposure.reserved.iter().map(|it| it.ip()));
+                let mut addresses = [exposure.load_balancer_ips.as_slice(), &service.cluster_ips].concat();
+                let others = exposure.external_ips.iter().copied().chain(exposure.reserved.iter().map(|it| it.ip()));
+                let chosen = Vec::from_iter(others.filter(|address| !addresses.contains(address)));
+                addresses.extend(&chosen);
                 let cluster_ips = service.cluster_ips.clone();
-                (!addresses.is_empty()).then_some(Owner { node: None, addresses, is_terminating: false, cluster_ips })
+                let owner = Owner { node: None, addresses, is_terminating: false, cluster_ips, chosen };
+                (!owner.addresses.is_empty()).then_some(owner)
             }
             _ => None,
         }
@@ -52,7 +57,8 @@ impl Owner {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Availability {
     Free,
-    /// Another pod of that node is published with it, or a terminating pod of another node.
+    /// Another pod of that node is published with it, or a terminating pod of another node. Or a Service merely lists
+    /// it, which any team can do, and which must not keep another team's pod from starting.
     Reused,
     Forbidden,
 }
@@ -120,9 +126,11 @@ impl Owners {
     pub(super) fn availability(&self, node: &str, address: IpAddr) -> Availability {
         let is_here = |name| self.node_of(name) == Some(node);
         let is_leaving = |name| self.get(name).is_some_and(|pod| pod.node.is_some() && pod.is_terminating);
+        let only_lists = |name| self.get(name).is_some_and(|service| service.chosen.contains(&address));
+        let gives_way = |name| is_here(name) || is_leaving(name) || only_lists(name);
         match self.by_address.get(&address) {
             Some(names) if names.iter().all(is_here) => Availability::Reused,
-            Some(names) if names.iter().all(is_leaving) && self.can_assign(node, address) => Availability::Reused,
+            Some(names) if names.iter().all(gives_way) && self.can_assign(node, address) => Availability::Reused,
             None if self.can_assign(node, address) => Availability::Free,
             _ => Availability::Forbidden,
         }

@@ -200,6 +200,18 @@ fn a_strict_pod_is_refused_while_its_address_is_published_on_another_node() {
 }
 
 #[test]
+fn the_external_address_of_a_service_keeps_no_strict_pod_from_starting() {
+    for name in ["new", "early"] {
+        let mut ledger = ledger();
+        let spec = json!({"clusterIP": "10.96.0.6", "externalIPs": ["10.0.1.3"], "ports": [{"port": 80}]});
+        ledger.apply(&mut vec![object("Service", "greedy", spec, json!({}))]);
+        ledger.set_sandboxes("n1".to_owned(), &[sandbox(name, "10.0.1.3")]);
+        assert_eq!(planned(&mut ledger, Vec::new()), ["[10.0.1.3] []"], "{name}");
+        assert!(ledger.refused_nodes().is_empty(), "{name}");
+    }
+}
+
+#[test]
 fn the_range_of_services_is_inferred_unless_it_is_known_or_too_large() {
     let service =
         |address: &str| object("Service", "db", json!({"clusterIP": address, "ports": [{"port": 80}]}), json!({}));

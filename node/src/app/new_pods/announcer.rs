@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use futures_util::{StreamExt as _, stream};
-use meshgate_core::snapshot::{Sandbox, feature};
+use meshgate_core::snapshot::{MeshMode, Sandbox, feature};
 use meshgate_identity::NodeName;
 use meshgate_replica::gossip::{Member, Members};
 use meshgate_replica::replicate::new_pods::{ANNOUNCE_SANDBOXES, encode_sandboxes};
@@ -58,7 +58,9 @@ pub(super) async fn run(
         };
         let is_announcing = pods.is_some();
         if let Some(pods) = pods.filter(|_| is_known_to_all) {
-            outcome.send_replace(Outcome { sandboxes: pods.all, was_delivered: pods.lagging.is_some() });
+            let Unconfirmed { new, all: mut sandboxes, lagging } = pods;
+            sandboxes.retain(|it| lagging.is_some() || !(new.contains(it) && needs_leader(client, it)));
+            outcome.send_replace(Outcome { sandboxes, was_delivered: lagging.is_some() });
         }
         tokio::select! {
             Ok(()) = unconfirmed.changed() => {}
@@ -68,6 +70,15 @@ pub(super) async fn run(
             else => return,
         }
     }
+}
+
+/// Whether a sandbox is strict, and has an address that is published for an unenrolled pod of another node. A leader that
+/// still knows that pod would overrule the announcement, and strict clients would send plain text to the address again.
+fn needs_leader(client: &Client, sandbox: &Sandbox) -> bool {
+    let table = client.proxy.table.load();
+    let mut published = sandbox.addresses.iter().filter_map(|address| table.workload(*address));
+    sandbox.mode == MeshMode::Strict
+        && published.any(|(_, pod)| *pod.node != *client.proxy.node.0 && !pod.mesh.mode.is_enrolled())
 }
 
 /// Sends the new pods to each gateway that may lack them or has another list. An empty list withdraws.
