@@ -16,6 +16,7 @@ use meshgate_identity::NodeName;
 use meshgate_proto::admin as pb;
 use meshgate_replica::gossip::Members;
 use meshgate_replica::replicate::{BindError, Followers, ForwardError, ForwardHandler, ISSUE, RequiredAcks};
+use meshgate_wire::causes::{EFFECT, causes};
 use prost::Message;
 use tokio::sync::watch;
 
@@ -267,7 +268,9 @@ impl LeaderService {
         }
         let key = key_of(object);
         // An object without a resource of its own (a ReferenceGrant, a Namespace, a class) affects other resources.
-        let changed = if key.is_some() { book.last_change_of(object) } else { book.changed_last() };
+        // So does a policy: a new target changes the route or Gateway, and not the policy's own resource.
+        let is_self_contained = key.is_some() && !object.kind.is_policy();
+        let changed = if is_self_contained { book.last_change_of(object) } else { book.changed_last() };
         let sockets = if deleted { Vec::new() } else { reading.sockets };
         let changed = changed.ok_or_else(|| Box::new(result("not_found")))?;
         Ok(WaitTarget { changed, scope: key.map_or(Scope::Indirect, Scope::Resource), sockets })
@@ -285,14 +288,21 @@ fn place(finding: &Finding) -> String {
     if is_needed { format!(" ({})", finding.origin) } else { String::new() }
 }
 
-/// The errors of all objects. The first [`MAX_REASONS`] are listed and the rest counted.
+/// The errors of all objects, each cause before its effects. The first [`MAX_REASONS`] are listed and the rest counted.
 fn all_errors(findings: &[Finding]) -> Vec<String> {
     let errors: Vec<&Finding> = findings.iter().filter(|finding| finding.severity == Severity::Error).collect();
     let words = |finding: &&Finding| {
         let object = finding.object.as_ref().map_or_else(|| finding.origin.clone(), ToString::to_string);
         finding.describe(&format!("{} {object}", finding.code)) + &place(finding)
     };
-    let mut reasons: Vec<String> = errors.iter().take(MAX_REASONS).map(words).collect();
+    let causes = causes(&Vec::from_iter(errors.iter().copied().map(finding_to_proto)));
+    let mut order = Vec::from_iter(0..errors.len());
+    order.sort_by_key(|index| (causes[*index], causes[*index] != *index));
+    let line = |index: usize| match causes[index] == index {
+        true => words(&errors[index]),
+        false => format!("{EFFECT} {}", words(&errors[index])),
+    };
+    let mut reasons: Vec<String> = order.into_iter().take(MAX_REASONS).map(line).collect();
     if errors.len() > MAX_REASONS {
         reasons.push(format!("and {} more: `meshctl analyze` shows all", errors.len() - MAX_REASONS));
     }

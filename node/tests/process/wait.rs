@@ -161,3 +161,21 @@ fn an_unreadable_lease_is_not_logged_at_every_attempt() {
     let lines = peer.logged("lease not renewed");
     assert!((1..=1 + started.elapsed().as_secs() / 30).contains(&(lines.len() as u64)), "{lines:#?}");
 }
+
+#[test]
+fn a_policy_is_live_only_once_its_new_target_is() {
+    let folder = tempfile::tempdir().unwrap();
+    let declare_with = |targets: &str| {
+        let policy = format!("spec: {{targetRefs: [{targets}], addresses: {{allow: [10.0.0.0/8]}}}}");
+        let service = manifest("Service", "app", "spec: {ports: [{port: 80}]}");
+        let routes = [route("one", "name: web"), route("two", "name: web")];
+        declare(folder.path(), "", &[&routes[..], &[service, manifest("RoutePolicy", "inside", &policy)]].concat());
+    };
+    declare_with("{kind: HTTPRoute, name: one}");
+    let peer = Administered::start(folder.path(), 19, "");
+    assert_eq!(peer.wait("RoutePolicy/inside").result, "live");
+
+    declare_with("{kind: HTTPRoute, name: one}, {kind: HTTPRoute, name: two}");
+    let of_policy = peer.wait("RoutePolicy/inside");
+    assert_eq!((of_policy.result.as_str(), of_policy.head), ("live", peer.wait("HTTPRoute/two").head));
+}

@@ -5,10 +5,14 @@
 
 use std::collections::HashMap;
 
+use meshgate_core::compile::code_groups::UNATTACHED;
 use meshgate_core::compile::codes;
 use meshgate_proto::admin::Finding;
 
-/// The codes of reading an object, which the API crate owns, are those below this one.
+/// Begins the line of a finding that follows from the one above it.
+pub const EFFECT: &str = "  ->";
+
+/// Codes below this one come from reading an object.
 const AFTER_READING: &str = "MG0030";
 const REQUIRED: &str = "MG0011";
 const COUNT: &str = "MG0014";
@@ -18,8 +22,9 @@ const UNKNOWN_FIELD: &str = "MG0017";
 /// A field is missing or empty, as when its name is misspelt.
 const ABSENT: [&str; 3] = [REQUIRED, COUNT, codes::RULE_WITHOUT_BACKEND.id];
 
-/// The object that the message names is missing, as when it could not be read.
-const NOT_FOUND: [&str; 7] = [
+/// The object that the message names is missing or not served, as when it could not be read.
+const NOT_FOUND: [&str; 8] = [
+    codes::ROUTE_POLICY_TARGET.id,
     codes::PARENT_NOT_FOUND.id,
     codes::CERTIFICATE_NOT_FOUND.id,
     codes::BACKEND_NOT_FOUND.id,
@@ -53,9 +58,17 @@ pub fn causes(findings: &[Finding]) -> Vec<usize> {
             first(&object_of(finding), &|other| is_error(other) && other.code != DENIES)
         } else if code == codes::CLOSED_BY_POLICY.id {
             named_object(finding).and_then(|policy| first(&policy, &is_error))
+        } else if code == codes::NOT_ALLOWED_BY_LISTENERS.id {
+            // A listener with an unknown protocol allows no kind of route.
+            named_object(finding)
+                .and_then(|gateway| first(&gateway, &|other| other.code == codes::PROTOCOL_UNSUPPORTED.id))
         } else if NOT_FOUND.contains(&code) {
             named_object(finding).map(|missing| {
-                let unread = first(&missing, &|other| is_error(other) && other.code.as_str() < AFTER_READING);
+                let unread = first(&missing, &|other| {
+                    let is_unattached =
+                        code == codes::ROUTE_POLICY_TARGET.id && UNATTACHED.contains(&other.code.as_str());
+                    is_unattached || (is_error(other) && other.code.as_str() < AFTER_READING)
+                });
                 unread.unwrap_or_else(|| *first_about_missing.entry(missing).or_insert(index))
             })
         } else {
