@@ -11,6 +11,7 @@ use meshgate_api::manifests::Summary;
 use meshgate_api::translation::code;
 use meshgate_core::compile::codes::{AUTHORIZATION_UNUSED, CLASS_NOT_FOUND, NO_INGRESS_CLASS, NO_NODE_SELECTED};
 use meshgate_proto::admin::ListFindingsRequest;
+use meshgate_wire::causes::EFFECT;
 
 use self::file_errors::{is_file_error, once_per_file};
 use self::grouped::{Group, grouped};
@@ -46,9 +47,6 @@ pub struct Args {
     #[command(flatten)]
     watch: Watch,
 }
-
-/// Begins the line of a finding that follows from the one above it.
-pub const EFFECT: &str = "  ->";
 
 /// How long other subcommands wait for the leader's findings.
 const LEADER_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);

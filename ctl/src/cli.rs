@@ -12,8 +12,8 @@ Exit codes:
   3  no peer could be reached, it could not complete the request, or a check could not run
   4  timeout
 
-meshctl changes nothing, except that `log-level` changes what peers log. It queries a peer's admin API;
-only `migrate`, `doctor` and `bug-report` read the Kubernetes API.
+meshctl changes nothing, except that `log-level` changes what peers log. It queries a peer's
+admin API; only `migrate`, `doctor` and `bug-report` read the Kubernetes API.
 
 Without --server, meshctl tries unix:/run/meshgate/admin.sock, 127.0.0.1:15000 and the demo's peers.
 If none responds, it connects to a meshgate pod through `kubectl port-forward`, or for live traffic

@@ -1,5 +1,5 @@
-//! The admin API client: address parsing, connecting, and failover between peers. Every call is read-only, so retrying
-//! it on another peer is always safe.
+//! The admin API client: address parsing, connecting, and failover between peers. Every call can be repeated without
+//! harm, so retrying it on another peer is always safe.
 
 mod socket;
 

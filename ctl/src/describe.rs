@@ -70,7 +70,7 @@ impl Description {
         let mut problems = Vec::from_iter(self.reason.clone().filter(|_| self.object.kind != "Pod"));
         let failing = Vec::from_iter(self.failures.iter().filter(|it| it.is_failing).map(|it| it.rule.as_str()));
         if problems.is_empty() && !failing.is_empty() {
-            problems.push(format!("all recent requests of {} have failed", human::some_of(&failing)));
+            problems.push(format!("the requests of {} keep failing", human::some_of(&failing)));
         }
         if problems.is_empty() {
             let backends = self.endpoints.iter().flat_map(unready_backends);
@@ -90,7 +90,7 @@ impl Description {
 
 fn unready_backends(listed: &Endpoints) -> BTreeSet<&String> {
     let mut backends = BTreeSet::from_iter(listed.endpoints.iter().map(|it| &it.backend).chain(&listed.empty_backends));
-    for endpoint in listed.endpoints.iter().filter(|it| it.state == "ready") {
+    for endpoint in listed.endpoints.iter().filter(|it| ["ready", "failing"].contains(&it.state.as_str())) {
         backends.remove(&endpoint.backend);
     }
     backends
@@ -138,7 +138,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         endpoints,
         object: ObjectRef { kind: object.kind.to_owned(), namespace: object.namespace, name: object.name },
     };
-    description.check_health(failure.is_none() && recent.missing.is_empty());
+    description.check_health(failure.is_none());
     let missing = Missing::all(recent.missing);
     let is_reported = |it: &Missing| description.endpoints.as_ref().is_some_and(|listed| listed.missing.contains(it));
     MissingReporter::default().report(&Vec::from_iter(missing.into_iter().filter(|it| !is_reported(it))));

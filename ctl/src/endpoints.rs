@@ -12,6 +12,7 @@ use crate::kinds::{self, Selector};
 use crate::listing::{self, Listing, Row, Scope, View, Watch};
 use crate::missing::Missing;
 use crate::output::{Endpoint, Endpoints, Finding, Load};
+use crate::route_failures::{self, RouteFailure};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, Tint, plain};
 
@@ -22,7 +23,7 @@ const AFTER_HELP: &str = "\
 IN-FLIGHT is the sum over the peers that send to the endpoint, and LATENCY the mean of their
 averages. EJECTED counts those that avoid it after failures. -o wide has a row for each such peer.
 The state `unhealthy` means that the endpoint fails the health check of a RoutePolicy, and `failing`
-that requests to it keep failing; `meshctl describe service/NAMESPACE/NAME` then shows the last error.";
+that the requests of some rule to its backend keep failing. The last errors then follow the table.";
 
 /// Flags of `meshctl endpoints`.
 #[derive(clap::Args)]
@@ -58,13 +59,29 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
             matches!(object.kind.as_str(), "Service" | "XBackend")
                 && listed.contains(&kinds::reference("Service", &object.namespace, &object.name))
         };
-        let checked = Checked::new(Endpoints::from(response), Subject::Backends, leader_findings(mesh).await);
+        let mut endpoints = Endpoints::from(response);
+        // With --watch, the age of an error would print it again every second.
+        if !args.watch.watch {
+            endpoints.failures = last_errors(mesh, &request.route, &endpoints).await;
+        }
+        let checked = Checked::new(endpoints, Subject::Backends, leader_findings(mesh).await);
         Ok(checked.filter(|finding| is_listed(finding) || is_selected(finding, &request)))
     };
     if listing::show(screen, args.watch, fetch).await? == Outcome::Finding {
         return Ok(Outcome::Finding);
     }
     Ok(Outcome::finding_if(is_empty && !args.watch.watch && (args.service.is_some() || args.route.is_some())))
+}
+
+/// The errors of the rules that lead to a failing endpoint.
+async fn last_errors(mesh: &Mesh, route: &str, listed: &Endpoints) -> Vec<RouteFailure> {
+    let failing = BTreeSet::from_iter(listed.endpoints.iter().filter(|it| it.state == "failing").map(|it| &it.backend));
+    if failing.is_empty() {
+        return Vec::new();
+    }
+    let mut failures = route_failures::failing(mesh, route).await;
+    failures.retain(|it| it.backend.as_ref().is_some_and(|backend| failing.contains(backend)));
+    failures
 }
 
 /// Whether a finding passes the filters. That of a route names the Service only in its message, as `namespace/name`.
@@ -117,10 +134,7 @@ impl Listing for Endpoints {
             cells.resize(columns.len(), plain(""));
             view.rows.push(Row::new(service(backend), backend.clone(), cells));
         }
-        let failing = self.endpoints.iter().filter(|it| it.state == "failing").map(|it| service(&it.backend));
-        let hint =
-            |service| format!("Requests to {service} keep failing; `meshctl describe {service}` shows the last error.");
-        view.notes.extend(BTreeSet::from_iter(failing).into_iter().map(hint));
+        view.notes.extend(self.failures.iter().map(|failure| format!("Last error of {failure}")));
         if view.rows.is_empty() {
             view.notes.push("No endpoints. `meshctl routes` shows which Services are backends.".to_owned());
         }

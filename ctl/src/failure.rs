@@ -156,7 +156,7 @@ impl fmt::Display for Failure {
                 "`meshctl version`, then name an upgraded peer with --server",
             ),
             Failure::Socket { advice, .. } => (
-                "live traffic shows other people's requests, so only a peer's admin socket serves it",
+                "only a peer's admin socket serves live traffic, which shows other people's requests, and log levels",
                 SAFE,
                 advice.as_str(),
             ),

@@ -1,6 +1,7 @@
 //! `meshctl gateways`: lists the Gateways and Ingress classes, their listeners, and whether the nodes have bound those.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 
 use meshgate_proto::admin::{self as proto, GetStatusRequest, ListGatewaysRequest, ListRoutesRequest};
 
@@ -115,6 +116,7 @@ impl Listing for Gateways {
                 let cells = cells(&name, gateway, listener, screen.is_wide());
                 view.rows.push(Row::new(name.clone(), format!("{name} {}", listener.name), cells));
                 view.notes.extend(problems(&name, listener));
+                view.notes.extend(moved_port(&name, listener));
             }
             if self.lacks_nodes(gateway) {
                 view.notes.push(format!(
@@ -150,6 +152,14 @@ impl Listing for Gateways {
 /// The code of the finding that keeps all nodes from serving a listener. Peers report it as a socket without a node.
 fn rejection(listener: &Listener) -> Option<&str> {
     listener.sockets.iter().find(|socket| socket.node.is_empty())?.error.as_deref()?.split(':').next()
+}
+
+/// Says where a listener of a mesh on this machine is, if that is not its declared port, as with `lowPortOffset`.
+fn moved_port(name: &str, listener: &Listener) -> Option<String> {
+    let bound = listener.sockets.iter().filter(|socket| socket.error.is_none());
+    let mut addresses = bound.filter_map(|socket| socket.address.as_ref()?.parse::<SocketAddr>().ok());
+    let address = addresses.find(|it| it.ip().is_loopback() && u32::from(it.port()) != listener.port)?;
+    Some(format!("{name}: port {} is served at {address}; -o wide shows the address on each node", listener.port))
 }
 
 fn cells(name: &str, gateway: &Gateway, listener: &Listener, wide: bool) -> Vec<Cell> {

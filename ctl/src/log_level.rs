@@ -49,8 +49,6 @@ pub struct Args {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum Level {
-    Error,
-    Warn,
     Info,
     Debug,
     Trace,

@@ -40,6 +40,7 @@ use meshgate_proto::admin as proto;
 use serde::Serialize;
 
 use crate::missing::Missing;
+use crate::route_failures::RouteFailure;
 
 pub use check::{Finding, Findings, Leader, ObjectRef, PeerDigest, Verification, WaitReport};
 pub use explain::{Explained, Explanation, PossibleReply, Tried};
@@ -99,6 +100,9 @@ pub struct Routes {
     /// Whether a flag excludes some routes.
     #[serde(skip)]
     pub is_filtered: bool,
+    /// The listed rules whose requests keep failing. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<RouteFailure>,
 }
 
 /// An entry of [`Routes`].
@@ -177,6 +181,7 @@ impl From<proto::ListRoutesResponse> for Routes {
             missing: Vec::new(),
             wants_stats: false,
             is_filtered: false,
+            failures: Vec::new(),
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The rules whose latest requests have failed, as `describe`, `endpoints` and `doctor` show them.
+//! The rules whose latest requests have failed, as `describe`, `routes`, `endpoints` and `doctor` show them.
 
 use std::fmt;
 use std::time::Duration;
@@ -6,10 +6,14 @@ use std::time::Duration;
 use meshgate_proto::admin::failures_client::FailuresClient;
 use meshgate_proto::admin::{self as proto, ListRouteFailuresRequest, ListRouteFailuresResponse};
 use serde::Serialize;
+use tonic::Response;
 
-use crate::connect::{GATHER_TIMEOUT, MAX_RESPONSE_SIZE, Mesh};
+use crate::connect::{GATHER_TIMEOUT, MAX_RESPONSE_SIZE, Mesh, RESPONSE_TIMEOUT};
 use crate::failure::Failure;
 use crate::{human, kinds};
+
+/// Longer than a peer waits for one node.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The latest failures of one rule.
 #[derive(Debug, PartialEq, Serialize)]
@@ -70,4 +74,18 @@ pub async fn fetch(mesh: &Mesh, route: &str, service: &str) -> Result<ListRouteF
     service.clone_into(&mut request.service);
     let client = |channel| FailuresClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
     mesh.call_channel(GATHER_TIMEOUT, async |channel| client(channel).list_route_failures(request.clone()).await).await
+}
+
+/// The failing rules of one route, or of all, for a listing. That is useful without them, so it waits only briefly, and
+/// neither fails nor tries another peer.
+pub async fn failing(mesh: &Mesh, route: &str) -> Vec<RouteFailure> {
+    let mut request = ListRouteFailuresRequest::default();
+    route.clone_into(&mut request.route);
+    let call = mesh.call_channel(RESPONSE_TIMEOUT, async |channel| {
+        let mut client = FailuresClient::new(channel).max_decoding_message_size(MAX_RESPONSE_SIZE);
+        let response = tokio::time::timeout(LISTING_TIMEOUT, client.list_route_failures(request.clone())).await;
+        Ok(response.ok().and_then(Result::ok).unwrap_or_else(|| Response::new(ListRouteFailuresResponse::default())))
+    });
+    let failures = call.await.unwrap_or_default().failures;
+    failures.into_iter().filter(|failure| failure.is_failing).map(RouteFailure::from).collect()
 }

@@ -9,13 +9,14 @@ use crate::analyze::not_in_effect::{Checked, Subject, leader_findings};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::{Failure, Outcome};
 use crate::feed::Feed;
+use crate::flags::Format;
 use crate::listing::{self, Listing, Row, Scope, View, Watch};
 use crate::missing::Missing;
 use crate::output::{self, ListedRoute, Route, Routes, Stats};
 use crate::screen::Screen;
 use crate::table::{Cell, Table, plain};
 use crate::top::SAMPLE_WINDOW;
-use crate::{human, kinds};
+use crate::{human, kinds, route_failures};
 
 const COLUMNS: [&str; 5] = ["HOST", "PORT", "PATH", "MATCH", "RULE"];
 const WIDE_COLUMNS: [&str; 9] =
@@ -74,6 +75,14 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         let mut routes = Routes::from(listed);
         routes.routes.retain(|listed| args.kind.is_none_or(|kind| listed.route.kind == kind));
         routes.is_filtered = request != ListRoutesRequest::default() || args.kind.is_some();
+        // With --watch, every gateway would be asked every second.
+        if !args.watch.watch && screen.format != Format::Name {
+            routes.failures = route_failures::failing(mesh, "").await;
+            let listed = BTreeSet::from_iter(
+                routes.routes.iter().map(|it| format!("{}#{}", reference(&it.route), it.route.rule)),
+            );
+            routes.failures.retain(|failure| listed.contains(&failure.rule));
+        }
         if let Some(meter) = &mut meter {
             meter.add_figures(&mut routes).await;
         }
@@ -164,6 +173,7 @@ impl Listing for Routes {
         }
         let hint = if self.is_filtered { " match; try without --host, -n, --kind and --gateway" } else { "" };
         let mut notes = Vec::from_iter(self.routes.is_empty().then(|| format!("No routes{hint}.")));
+        notes.extend(self.failures.iter().map(|failure| format!("Last error of {failure}")));
         if self.live < self.expected {
             let (live, expected) = (self.live, self.expected);
             notes.push(format!("Only {live} of {expected} peers serve this revision; `meshctl peers` shows which."));

@@ -151,7 +151,7 @@ struct Run {
     /// Keep only the lines of the access log that this filter matches, such as `level=error or duration>1s or
     /// share=1%`.
     #[arg(long, env = "MESHGATE_ACCESS_LOG_FILTER", value_name = "FILTER")]
-    access_log_filter: Option<OutcomeFilter>,
+    access_log_filter: Option<String>,
     /// Refuse to start if this program is older. Releases before 0.3.0 refuse the flag itself.
     #[arg(long, value_name = "VERSION")]
     min_version: Option<Version>,
@@ -167,6 +167,7 @@ impl Run {
     fn check(self) -> anyhow::Result<()> {
         let path = self.config.display().to_string();
         let (config, options) = self.load()?;
+        install_crypto();
         app::check_start(&config, &options).with_context(|| format!("configuration {path}"))?;
         println!("configuration {path} is valid");
         if let Some(source) = config.source.as_ref().filter(|_| config.has(Role::Reconciler)) {
@@ -203,12 +204,16 @@ impl Run {
         options.watch_namespaces = loaded.watch_namespaces;
         options.startup_taint_key = loaded.startup_taint_key;
         options.full_metrics_max_nodes = loaded.full_metrics_max_nodes;
-        options.access_log_filter = self.access_log_filter;
+        let filter =
+            self.access_log_filter.filter(|text| !text.trim().is_empty()).map(|text| text.parse::<OutcomeFilter>());
+        options.access_log_filter = filter
+            .transpose()
+            .map_err(|why| anyhow::anyhow!("--access-log-filter (MESHGATE_ACCESS_LOG_FILTER): {why}"))?;
         Ok((loaded.config, options))
     }
 }
 
-/// Prepares TLS for a client of the API server.
+/// Prepares TLS for a client of the API server or of a trace collector.
 fn install_crypto() {
     // An error means that a provider is installed already.
     let _ = rustls::crypto::aws_lc_rs::default_provider().install_default();

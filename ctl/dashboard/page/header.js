@@ -8,7 +8,6 @@ import { find, h, patch } from "./dom.js";
 import { compare, count, distinct } from "./format.js";
 import { gap, health, mesh, sourceOf, watchHealth } from "./health.js";
 import { isPaused, poll } from "./live.js";
-import { isError } from "./problems.js";
 
 const NAMESPACES_POLL_MS = 15000;
 
@@ -33,7 +32,7 @@ export function startHeader(signal) {
 
 /** It is never green, because only the overview also judges traffic. */
 function showCount() {
-  const errors = health.problems.filter(isError).length;
+  const errors = health.problems.filter((it) => it.severity !== "warning").length;
   const warnings = health.problems.length - errors;
   const isPartial = health.gaps.length > 0;
   const link = find("#problems");

@@ -1,7 +1,7 @@
 //! Puts the findings that one mistake causes below that mistake.
 
 use meshgate_proto::admin as proto;
-use meshgate_wire::causes::causes;
+use meshgate_wire::causes::{EFFECT, causes};
 
 use crate::output::Finding;
 
@@ -13,6 +13,12 @@ pub struct Group<'a> {
 }
 
 impl Group<'_> {
+    /// The text of the cause, and that of each effect after a mark.
+    pub fn lines(&self, text: impl Fn(&Finding) -> String) -> Vec<String> {
+        let effects = self.effects.iter().map(|effect| format!("{EFFECT} {}", text(effect)));
+        std::iter::once(text(self.cause)).chain(effects).collect()
+    }
+
     /// Whether the cause or one of its effects is an error.
     pub fn has_error(&self) -> bool {
         self.effects.iter().chain([&self.cause]).any(|finding| finding.severity == "error")

@@ -10,6 +10,7 @@ use serde::Serialize;
 use tonic::Response;
 
 use super::file_errors::{is_file_error, once_per_file};
+use super::grouped::grouped;
 use super::{LEADER_TIMEOUT, sentence, sort};
 use crate::connect::{Mesh, RESPONSE_TIMEOUT};
 use crate::failure::Outcome;
@@ -121,7 +122,8 @@ impl<L> Checked<L> {
                 "warning: no leader responded, so rejected objects are not shown and errors are unknown".to_owned(),
             ];
         };
-        let mut notes = Vec::from_iter(findings.iter().take(MAX_NOTES).map(sentence));
+        let groups = grouped(findings);
+        let mut notes = Vec::from_iter(groups.iter().flat_map(|group| group.lines(sentence)).take(MAX_NOTES));
         if findings.len() > MAX_NOTES {
             notes.push(format!("And {} more; `meshctl analyze` shows all.", findings.len() - MAX_NOTES));
         }

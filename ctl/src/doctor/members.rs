@@ -186,10 +186,7 @@ fn findings(response: Result<proto::ListFindingsResponse, String>) -> Check {
     let line = |finding: &Finding| analyze::statement(finding, &analyze::object(finding));
     let groups = grouped(&findings);
     let count = groups.iter().filter(|group| group.has_error()).count();
-    let errors = Vec::from_iter(groups[..count].iter().flat_map(|group| {
-        let effects = group.effects.iter().map(|effect| format!("{} {}", analyze::EFFECT, line(effect)));
-        std::iter::once(line(group.cause)).chain(effects)
-    }));
+    let errors = Vec::from_iter(groups[..count].iter().flat_map(|group| group.lines(line)));
     let with_codes =
         |codes: &[&str]| findings.iter().filter(|it| codes.contains(&it.code.as_str())).map(line).collect();
     let warnings = match groups.len() - count {

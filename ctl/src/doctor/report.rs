@@ -1,11 +1,12 @@
 //! The list of checks, their results, and how those are printed.
 
 use meshgate_proto::admin::MissingNode;
+use meshgate_wire::causes::EFFECT;
 use serde::Serialize;
 
 use crate::failure::Outcome;
 use crate::table::{Cell, Tint, plain};
-use crate::{analyze, human, program};
+use crate::{human, program};
 
 /// Details that are printed for a check without `-o wide`.
 const SHOWN_DETAILS: usize = 8;
@@ -242,7 +243,7 @@ fn check_lines(check: &Check, wide: bool) -> Vec<Vec<Cell>> {
 
 /// The effect of the detail above has its own mark.
 fn bullet(detail: &str) -> String {
-    if detail.starts_with(analyze::EFFECT) { detail.to_owned() } else { format!("- {detail}") }
+    if detail.starts_with(EFFECT) { detail.to_owned() } else { format!("- {detail}") }
 }
 
 /// Breaks text at spaces. A command in backticks stays on one line, so that it can be copied.

@@ -26,10 +26,11 @@ pub(super) async fn check(peer: &Peer) -> Option<Check> {
     let lines = Vec::from_iter(failing.map(|failure| RouteFailure::from(failure).to_string()));
     let check = check.passes("no route is failing its requests").problem(
         Status::Failed,
-        format!("all recent requests of {} have failed", human::count(lines.len(), "rule")),
+        format!("the requests of {} keep failing", human::count(lines.len(), "rule")),
         lines,
         "`meshctl describe ROUTE` shows a route's endpoints, and the manual's list of reasons gives the remedy. A \
-             rule passes again after one request succeeds, or 5 minutes after its last failure.",
+             rule passes again once a request succeeds on one of these nodes, its route or all its pods change, or 5 \
+             minutes pass without a failure.",
     );
     Some(check.without(&response.missing))
 }

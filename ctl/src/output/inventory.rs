@@ -6,6 +6,7 @@ use serde::Serialize;
 
 use super::{Head, some};
 use crate::missing::Missing;
+use crate::route_failures::RouteFailure;
 
 /// Output of `gateways`.
 #[derive(Debug, PartialEq, Serialize)]
@@ -105,6 +106,9 @@ pub struct Endpoints {
     pub empty_backends: Vec<String>,
     /// The peers whose load is not listed.
     pub missing: Vec<Missing>,
+    /// The last errors of the rules that lead to a `failing` endpoint. Absent if there are none.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failures: Vec<RouteFailure>,
 }
 
 /// An endpoint of a backend.
@@ -163,6 +167,7 @@ impl From<proto::ListEndpointsResponse> for Endpoints {
             head: response.head.map(Head::from),
             endpoints: response.endpoints.into_iter().map(endpoint).collect(),
             empty_backends: response.empty_backends,
+            failures: Vec::new(),
             missing: Missing::all(response.missing),
         }
     }

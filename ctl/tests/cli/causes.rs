@@ -36,6 +36,8 @@ fn one_typo_is_one_error_with_its_effects_below_it() {
         ("60-policies.yaml", "requests:", "request:", "MG0017 >MG0381 >MG0016 >MG0011"),
         ("50-services.yaml", "ports:", "prots:", "MG0017 >MG0106 >MG0106 >MG0011"),
         ("50-services.yaml", "name: cart\n", "name: crat\n", "MG0106 >MG0106 >MG0106"),
+        ("10-gateways.yaml", "protocol: HTTP\n", "protocol: HTP\n", "MG0201 >MG0302"),
+        ("60-policies.yaml", "- name: portal", "- name: protal", "MG0101 >MG0382 >MG0382"),
         ("shop-tls.yaml", "tls.crt:", "tls.cert:", "MG0011 >MG0103"),
     ] {
         let run = analyze_typo(file, old, new);

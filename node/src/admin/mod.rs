@@ -86,8 +86,8 @@ pub trait DataPlaneInfo: Send + Sync {
     fn is_unhealthy(&self, _service: &Key, _port: u16, _endpoint: SocketAddr) -> bool {
         false
     }
-    /// The rules of the `wanted` routes that have failed recently on this peer. `missing` is empty if those are all.
-    fn route_failures(&self, _wanted: &dyn Fn(&Key) -> bool) -> pb::ListRouteFailuresResponse {
+    /// The rules that have failed recently on this peer. `wanted` selects by route and generation.
+    fn route_failures(&self, _wanted: &dyn Fn(&Key, u64) -> bool) -> pb::ListRouteFailuresResponse {
         pb::ListRouteFailuresResponse::default()
     }
     /// Sends packets of full size through the tunnel to a node. `from` and `to` are left empty. `None` without tunnels.

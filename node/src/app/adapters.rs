@@ -314,8 +314,8 @@ impl DataPlaneInfo for DataPath {
         self.proxy.policies.health.is_unhealthy(service, port, endpoint)
     }
 
-    fn route_failures(&self, wanted: &dyn Fn(&Key) -> bool) -> pb::ListRouteFailuresResponse {
-        self.proxy.metrics.route_failures(wanted)
+    fn route_failures(&self, wanted: &dyn Fn(&Key, u64) -> bool) -> pb::ListRouteFailuresResponse {
+        self.proxy.route_failures(wanted)
     }
 
     fn enrolled_pods(&self) -> pb::ListPodsResponse {

@@ -2,6 +2,7 @@
 //! fails, and checking a configuration.
 
 use std::fs;
+use std::io::{Read, Write};
 use std::net::TcpListener;
 use std::path::Path;
 use std::process::Command;
@@ -16,7 +17,7 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use crate::inspected_mesh::Mesh;
-use crate::peer::{HTTP, declare, route};
+use crate::peer::{HTTP, declare, redirect, route};
 use crate::support::{MESHGATE, Process, TIMEOUT, connect, eventually, get, pod};
 
 fn status(number: u8, path: &str) -> Option<u16> {
@@ -88,9 +89,11 @@ fn a_log_level_reaches_other_peers_and_ends_by_itself() {
     let show = || set(socket(&mesh, 41), "", 0, "").unwrap();
     eventually(mesh.path(), "both peers report", || show() == ["n41 ", "n42 "]);
     assert_eq!(set(port(&mesh, 41), "debug", 60, "").unwrap_err().code(), Code::Unimplemented);
-    for (level, seconds) in [("kube_client=debug", 60), ("debug", 0), ("debug", 86_401)] {
+    for (level, seconds) in [("kube_client=debug", 60), ("error", 60), ("debug", 0), ("debug", 86_401)] {
         assert_eq!(set(socket(&mesh, 41), level, seconds, "").unwrap_err().code(), Code::InvalidArgument);
     }
+
+    assert_eq!(set(socket(&mesh, 41), "debug", 60, "n43").unwrap_err().code(), Code::InvalidArgument);
 
     assert_eq!(set(socket(&mesh, 41), "debug", 600, "n42").unwrap(), ["n42 debug"]);
     declare(mesh.path(), "", &[route("HTTPRoute", "http", "127.42.200.1:1".parse().unwrap())]);
@@ -151,6 +154,80 @@ fn a_failing_route_is_reported_with_its_last_error_until_it_succeeds() {
 }
 
 #[test]
+fn failures_end_with_an_edit_of_their_route_or_with_new_pods_and_not_with_other_edits() {
+    let mesh = Mesh::new(168);
+    let broken = route("HTTPRoute", "http", "127.168.200.1:1".parse().unwrap());
+    let _peer = mesh.start(168, "gateway, reconciler", "");
+    let failures = || {
+        let mut client = FailuresClient::new(port(&mesh, 168));
+        let response = mesh.runtime.block_on(client.list_route_failures(pb::ListRouteFailuresRequest::default()));
+        response.unwrap().get_ref().failures.len()
+    };
+    let other_pod = broken.replace("127.168.200.1", "127.168.200.2");
+    let edited = broken.replacen("parentRefs", "hostnames: [a.test]\n  parentRefs", 1);
+    for changed in [other_pod, edited] {
+        declare(mesh.path(), "", &[broken.clone(), redirect("before")]);
+        eventually(mesh.path(), "the route fails", || {
+            status(168, "/before") == Some(302) && status(168, "/") == Some(503)
+        });
+        declare(mesh.path(), "", &[broken.clone(), redirect("after")]);
+        eventually(mesh.path(), "the other edit is live", || status(168, "/after") == Some(302));
+        eventually(mesh.path(), "the failure is reported", || failures() == 1);
+        declare(mesh.path(), "", &[changed]);
+        eventually(mesh.path(), "the failure is forgotten", || failures() == 0);
+    }
+}
+
+#[test]
+fn a_hidden_error_a_hanging_backend_and_a_reset_are_failures() {
+    let mesh = Mesh::new(169);
+    let hanging = TcpListener::bind("127.169.200.1:0").unwrap();
+    let resetting = TcpListener::bind("127.169.200.2:0").unwrap();
+    let hidden = route("HTTPRoute", "hidden", "127.169.200.3:1".parse().unwrap());
+    let policy = r#"spec: {targetRefs: [{kind: HTTPRoute, name: hidden}], hideErrors: {codes: ["500-599"]}}"#;
+    let objects = [
+        route("HTTPRoute", "http", hanging.local_addr().unwrap()),
+        route("TCPRoute", "tcp", resetting.local_addr().unwrap()),
+        hidden,
+        crate::admin::manifest("RoutePolicy", "hide", policy),
+    ];
+    declare(
+        mesh.path(),
+        "{name: tcp, port: 18090, protocol: TCP}, {name: hidden, port: 18091, protocol: HTTP}",
+        &objects,
+    );
+    let _peer = mesh.start(169, "gateway, reconciler", "");
+    eventually(mesh.path(), "the Gateway serves", || status(169, "/redirect") == Some(302));
+    let request = |port: u16| {
+        let mut client = connect(&format!("127.169.1.1:{port}")).unwrap();
+        client.write_all(b"GET / HTTP/1.1\r\nhost: a.test\r\n\r\n").unwrap();
+        client
+    };
+    let waiting = [HTTP; 3].map(request);
+    for _ in 0..3 {
+        assert_eq!(get("127.169.1.1:18091", "/").unwrap().0, 404);
+        let mut client = request(18_090);
+        // Closing a socket with unread data resets it.
+        resetting.accept().unwrap().0.peek(&mut [0]).unwrap();
+        assert_eq!(client.read(&mut [0]).unwrap_or_default(), 0);
+    }
+    // The clients must wait for longer than one that merely cancels.
+    std::thread::sleep(std::time::Duration::from_millis(1_500));
+    drop(waiting);
+    eventually(mesh.path(), "all three routes are failing", || {
+        let mut client = FailuresClient::new(port(&mesh, 169));
+        let response =
+            mesh.runtime.block_on(client.list_route_failures(pb::ListRouteFailuresRequest::default())).unwrap();
+        let failing = response.get_ref().failures.iter().filter(|it| it.is_failing);
+        failing.map(|it| it.reason.as_str()).eq([
+            "hidden by a 404",
+            "no response before the client left",
+            "upstream_broken",
+        ])
+    });
+}
+
+#[test]
 fn another_peer_applies_the_filter_of_a_tap() {
     let mesh = Mesh::new(88);
     let _peers = [mesh.start(88, "reconciler", ""), mesh.start(89, "gateway", "")];
@@ -188,12 +265,15 @@ fn check_finds_what_keeps_a_peer_from_starting_and_creates_nothing() {
     };
     fails_with(&valid, &[], "source: cannot read");
     declare(folder, "", &[]);
-    assert!(check(&valid, &[]).0);
+    assert!(check(&valid, &[]).0 && check(&valid, &["--access-log-filter", ""]).0);
     assert!(!folder.join("run").exists() && !folder.join("state").exists());
 
     fails_with(&format!("{valid}threds: 1\n"), &[], "threds");
     fails_with(&valid.replace("n18", ""), &[], "null is not allowed here");
     fails_with(&format!("{valid}accessLog: {}/absent/log\n", folder.display()), &[], "accessLog: the folder");
+    fails_with(&format!("{valid}accessLog: {}/state\n", folder.display()), &[], "is a folder");
+    fails_with(&format!("{valid}ports: {{admin: 15020}}\n"), &[], "ports.admin: 15020 is also ports.metrics");
+    fails_with(&valid, &["--startup-file", "/absent/started"], "--startup-file: the folder");
     fails_with(&valid, &["--handover"], "--handover needs");
     fails_with(&valid, &["--access-log-filter", "status=5"], "as in status=404,5xx");
     fs::create_dir(folder.join("run")).unwrap();

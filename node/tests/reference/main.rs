@@ -22,7 +22,9 @@ fn no_page_refers_to_rust_source() {
     for entry in std::fs::read_dir(page::root().join("docs/reference")).unwrap() {
         let path = entry.unwrap().path();
         for line in std::fs::read_to_string(&path).unwrap().lines() {
-            let names_file = line.split(|c: char| !c.is_alphanumeric() && c != '.').any(|word| word.ends_with(".rs"));
+            let names_file = line
+                .split(|c: char| !c.is_alphanumeric() && c != '.')
+                .any(|word| word.ends_with(".rs") && word != "docs.rs");
             let has_rustdoc_link = line.contains("[`") && !line.contains("`](");
             assert!(!names_file && !has_rustdoc_link, "{}: {line}", path.display());
         }

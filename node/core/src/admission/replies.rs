@@ -43,7 +43,7 @@ pub fn denied(reason: &'static str) -> LocalReply {
         }
         _ => {
             "a policy denies this request; check the NetworkPolicies of the source and the destination, and the \
-             AuthorizationPolicies of the destination"
+             AuthorizationPolicies of the destination and the Gateway"
         }
     };
     LocalReply::error(StatusCode::FORBIDDEN, reason, text)

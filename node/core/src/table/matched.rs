@@ -28,6 +28,11 @@ impl<'t> Matched<'t> {
         self.by.rule.number
     }
 
+    /// The generation of the route; 0 for a rule that no route declares.
+    pub fn generation(&self) -> u64 {
+        self.by.rule.generation
+    }
+
     /// How the path was matched, for rewrites.
     pub fn path(&self) -> MatchedPath<'t> {
         self.by.compiled().matched()

@@ -74,7 +74,7 @@ pub(super) fn report(inspector: &Inspector, request: &pb::ListEndpointsRequest) 
         address: endpoint.address.to_string(),
         state: match unhealthy {
             true => UNHEALTHY,
-            false if endpoint.state.failures() > 0 && failed_backends.contains(&backend.name) => FAILING,
+            false if endpoint.state.is_used() && failed_backends.contains(&backend.name) => FAILING,
             false => "",
         }
         .to_owned(),
@@ -124,19 +124,33 @@ pub(super) async fn list(
             missing.push(error.of(&node));
         }
     }
-    for suspect in &suspects {
-        if let Some((info, _)) = listing.get_mut(suspect)
-            && info.state == READY
-            && info.loads.iter().map(|load| u64::from(load.failures)).sum::<u64>() >= failures::FAILING_AFTER
-        {
-            FAILING.clone_into(&mut info.state);
-        }
-    }
+    mark_failing(service, &request.route, &mut listing, &suspects).await;
     let listed = listing.into_values().filter(|(info, always)| *always || !info.loads.is_empty());
     let mut endpoints: Vec<_> = listed.map(|(info, _)| info).collect();
     endpoints.iter_mut().for_each(|info| info.loads.sort_by(|a, b| a.node.cmp(&b.node)));
     let head = Some(head_to_proto(applied.id()));
     Ok(pb::ListEndpointsResponse { head, endpoints, missing: by_node(missing), empty_backends })
+}
+
+/// Marks the suspects whose backend has a failing rule. Only all nodes together know whether a rule is failing.
+async fn mark_failing(
+    service: &InspectService,
+    route: &str,
+    listing: &mut Listing,
+    suspects: &BTreeSet<(String, String)>,
+) {
+    if suspects.is_empty() {
+        return;
+    }
+    let mut request = pb::ListRouteFailuresRequest::default();
+    route.clone_into(&mut request.route);
+    let failures = failures::list(service, &request).await.failures;
+    let failing = BTreeSet::from_iter(failures.iter().filter(|it| it.is_failing).map(|it| &it.backend));
+    for suspect in suspects.iter().filter(|(backend, _)| failing.contains(backend)) {
+        if let Some((info, _)) = listing.get_mut(suspect).filter(|(info, _)| info.state == READY) {
+            FAILING.clone_into(&mut info.state);
+        }
+    }
 }
 
 fn describe(backend: &str, ServingEndpoint { endpoint, zone, ready }: &ServingEndpoint) -> pb::EndpointInfo {
@@ -151,8 +165,8 @@ fn describe(backend: &str, ServingEndpoint { endpoint, zone, ready }: &ServingEn
     }
 }
 
-/// Adds a node's loads, as far as they fit. Endpoints that this peer does not list are ignored. `suspects` gets those at
-/// which the node's last request of some rule has failed.
+/// Adds a node's loads, as far as they fit. Endpoints that this peer does not list are ignored. `suspects` gets the endpoints
+/// that the node has used, if its last request of some rule to their backend has failed.
 fn merge(
     listing: &mut Listing,
     suspects: &mut BTreeSet<(String, String)>,

@@ -13,18 +13,22 @@ use super::{Budget, InspectService, Inspector, MAX_RESPONSE_BYTES, NODE_FAILURES
 use crate::admin::AdminContext;
 use crate::admin::fan_out::NodeError;
 
-/// The failures in a row from which a rule or an endpoint counts as failing.
-pub(super) const FAILING_AFTER: u64 = 3;
+/// The failures in a row from which a rule counts as failing.
+const FAILING_AFTER: u64 = 3;
 
 /// The most nodes that are named for one rule.
 const MAX_NODES: usize = 10;
 
-/// The rules that have failed recently on this node, unless their route has been deleted.
+/// The rules that have failed recently on this node, unless their route has been edited or deleted since.
 pub(super) fn of_node(context: &AdminContext, route: &str) -> pb::ListRouteFailuresResponse {
     let Some(applied) = context.current() else { return pb::ListRouteFailuresResponse::default() };
-    // The implicit route of a Service is no resource.
-    let exists = |key: &Key| key.kind == Kind::Service || applied.snapshot.get(key).is_some();
-    context.surroundings.route_failures(&|key| is_meant(key, route) && exists(key))
+    let is_current = |key: &Key, generation: u64| match applied.snapshot.get(key) {
+        // The implicit route of a Service is no resource.
+        _ if key.kind == Kind::Service => true,
+        Some(leaf) => generation == 0 || meshgate_wire::generation(&leaf.value) == Some(generation),
+        None => false,
+    };
+    context.surroundings.route_failures(&|key, generation| is_meant(key, route) && is_current(key, generation))
 }
 
 pub(super) fn report(inspector: &Inspector, request: &pb::ListRouteFailuresRequest) -> pb::ListRouteFailuresResponse {
@@ -40,29 +44,35 @@ impl Failures for InspectService {
         &self,
         request: Request<pb::ListRouteFailuresRequest>,
     ) -> Reply<pb::ListRouteFailuresResponse> {
-        let fan_out = self.for_request(&request).fan_out;
-        let mut reports = fan_out.ask_each(self.state.gateways(), NODE_FAILURES, encode(request.get_ref()));
-        let mut by_rule: BTreeMap<_, Vec<pb::RouteFailure>> = BTreeMap::new();
-        let (mut budget, mut missing) = (Budget(MAX_RESPONSE_BYTES), Vec::new());
-        while let Some((node, report)) = reports.next().await {
-            let added = report.and_then(|report: pb::ListRouteFailuresResponse| {
-                if !budget.take(&report.failures) {
-                    return Err(NodeError::TooLarge);
-                }
-                for mut failure in report.failures {
-                    failure.nodes = vec![node.to_string()];
-                    let rule = (failure.namespace.clone(), failure.name.clone(), failure.kind.clone(), failure.rule);
-                    by_rule.entry(rule).or_default().push(failure);
-                }
-                if report.missing.is_empty() { Ok(()) } else { Err(NodeError::TooLarge) }
-            });
-            missing.extend(added.err().map(|error| error.of(&node)));
-        }
-        let mut response = pb::ListRouteFailuresResponse::default();
-        response.failures.extend(by_rule.into_values().filter_map(merge));
-        response.missing = by_node(missing);
-        Ok(Response::new(response))
+        Ok(Response::new(list(&self.for_request(&request), request.get_ref()).await))
     }
+}
+
+pub(super) async fn list(
+    service: &InspectService,
+    request: &pb::ListRouteFailuresRequest,
+) -> pb::ListRouteFailuresResponse {
+    let mut reports = service.fan_out.ask_each(service.state.gateways(), NODE_FAILURES, encode(request));
+    let mut by_rule: BTreeMap<_, Vec<pb::RouteFailure>> = BTreeMap::new();
+    let (mut budget, mut missing) = (Budget(MAX_RESPONSE_BYTES), Vec::new());
+    while let Some((node, report)) = reports.next().await {
+        let added = report.and_then(|report: pb::ListRouteFailuresResponse| {
+            if !budget.take(&report.failures) {
+                return Err(NodeError::TooLarge);
+            }
+            for mut failure in report.failures {
+                failure.nodes = vec![node.to_string()];
+                let rule = (failure.namespace.clone(), failure.name.clone(), failure.kind.clone(), failure.rule);
+                by_rule.entry(rule).or_default().push(failure);
+            }
+            if report.missing.is_empty() { Ok(()) } else { Err(NodeError::TooLarge) }
+        });
+        missing.extend(added.err().map(|error| error.of(&node)));
+    }
+    let mut response = pb::ListRouteFailuresResponse::default();
+    response.failures.extend(by_rule.into_values().filter_map(merge));
+    response.missing = by_node(missing);
+    response
 }
 
 /// Joins the nodes' reports about one rule. A node's failures count only if no node is known to have succeeded since,

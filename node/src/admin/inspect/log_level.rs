@@ -37,7 +37,11 @@ impl Change {
         let level = match request.level.as_str() {
             "" => return Ok(Change::Keep),
             "reset" => return Ok(Change::Reset),
-            level => level.parse().map_err(|_| "invalid level: use error, warn, info, debug, trace or reset")?,
+            // No quieter level is offered, or any member of the mesh could keep the others from logging what it does.
+            "info" => Level::INFO,
+            "debug" => Level::DEBUG,
+            "trace" => Level::TRACE,
+            _ => return Err("invalid level: use info, debug, trace or reset".to_owned()),
         };
         if !(1..=MAX_SECONDS).contains(&request.seconds) {
             return Err(format!("invalid duration: use 1 to {MAX_SECONDS} seconds"));
@@ -58,11 +62,11 @@ impl LogLevel {
             Change::Keep => {}
             Change::Reset => self.end_if(|_| true),
             Change::Set(temporary) => self.0.send_modify(|current| {
+                set_log_level(Some(temporary.level));
                 warn!(
                     "an operator on node {asker} sets the log level to {} for {} s",
                     temporary.level, request.seconds
                 );
-                set_log_level(Some(temporary.level));
                 *current = Some(temporary);
             }),
         }
@@ -81,8 +85,8 @@ impl LogLevel {
         self.0.send_if_modified(|current| {
             let ended = current.take_if(is_over).is_some();
             if ended {
-                set_log_level(None);
                 warn!("the temporary log level has ended");
+                set_log_level(None);
             }
             ended
         });
@@ -109,7 +113,11 @@ impl Logs for InspectService {
     async fn set_log_level(&self, request: Request<pb::SetLogLevelRequest>) -> Reply<pb::SetLogLevelResponse> {
         let (fan_out, request) = (self.for_request(&request).fan_out, request.into_inner());
         Change::of(&request).map_err(Status::invalid_argument)?;
-        let nodes = if request.node.is_empty() { self.state.nodes() } else { vec![request.node.as_str().into()] };
+        let mut nodes = self.state.nodes();
+        nodes.retain(|node| request.node.is_empty() || *node.0 == *request.node);
+        if nodes.is_empty() {
+            return Err(Status::invalid_argument("invalid node: no peer has this name; `meshctl peers` lists them"));
+        }
         let mut reports = fan_out.ask_each::<pb::LogLevel>(nodes, NODE_LOG_LEVEL, encode(&request));
         let mut response = pb::SetLogLevelResponse::default();
         while let Some((node, report)) = reports.next().await {

@@ -6,6 +6,7 @@ pub(crate) mod compressor;
 pub(crate) mod editor;
 pub(crate) mod framing;
 pub(crate) mod grpc;
+mod health;
 mod log_record;
 mod recorded_headers;
 pub(crate) mod rejected;
@@ -55,6 +56,7 @@ pub(crate) struct Exchange {
     status: Option<StatusCode>,
     reason: &'static str,
     failed: bool,
+    hidden_failure: Option<health::HiddenFailure>,
     via: Option<Via>,
     /// When the latest attempt was sent.
     sent: u64,
@@ -162,6 +164,7 @@ impl Exchange {
             status: None,
             reason: CLIENT_GONE,
             failed: false,
+            hidden_failure: None,
             via: None,
             sent: 0,
             upstream: 0,
@@ -406,7 +409,10 @@ impl Exchange {
         };
         let (metrics, gateway) = (&self.local.context().metrics, &self.connection.gateway);
         match &self.rule {
-            Some(rule) => metrics.record_routed(gateway, &rule.matched(), &end),
+            Some(rule) => {
+                metrics.record_routed(gateway, &rule.matched(), &end);
+                metrics.failures.record(&rule.matched(), &self.ending(end.duration));
+            }
             None => metrics.record_unrouted(gateway, &self.local.view().unrouted(gateway), &end),
         }
         if let Some(zones) = &self.zones {
@@ -431,7 +437,7 @@ impl Exchange {
         if let Some(mut record) = self.record.take() {
             record.status = self.status.map_or(0, |status| status.as_u16());
             record.reason = self.reason;
-            record.judged = LogOutcome::by(self.reason, self.failed || record.status >= 500);
+            record.judged = LogOutcome::by(self.reason, self.is_error());
             record.dur_us = end.duration / 1_000;
             record.proxy_us = end.own / 1_000;
             record.ttfb_us = end.first_byte / 1_000;

@@ -73,7 +73,7 @@ impl Watched {
             status,
             reason: end.reason,
             policy: exchange.policy.as_deref(),
-            failed: end.failed || status >= 500,
+            failed: exchange.is_error(),
             duration: end.duration,
             first_byte: end.first_byte,
             request_bytes: end.request_bytes,

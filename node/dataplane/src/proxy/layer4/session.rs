@@ -321,7 +321,7 @@ impl Layer4Session {
         self.counted = self.count_for_workload(OK);
         self.stats.observe(&self.local, &self.info, Stage::Opened);
         if self.info.protocol.transport() == Transport::Tcp {
-            self.stats.record_health(&self.local, OK);
+            self.stats.rule.iter().for_each(|rule| self.local.context().metrics.failures.record_open(&rule.matched()));
         }
     }
 
@@ -380,10 +380,8 @@ impl SessionStats {
     fn end(&mut self, local: &LocalState, info: &SessionInfo) {
         let context = local.context();
         self.observe(local, info, if self.connected == 0 { Stage::NeverOpened } else { Stage::Closed });
-        // A connection has succeeded once it is open, but a flow learns of a closed port only later.
-        if self.connected == 0 || info.protocol.transport() == Transport::Udp {
-            self.record_health(local, if self.reason == "idle" { OK } else { self.reason });
-        }
+        // Whatever ends it, a connection or flow has worked if its pod has responded.
+        self.record_health(local, if self.moved.received > 0 || self.reason == "idle" { OK } else { self.reason });
         let gateway = gateway_name(&info.gateway);
         if context.access_log.on() {
             context.access_log.write_selected(

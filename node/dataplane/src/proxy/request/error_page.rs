@@ -31,7 +31,11 @@ pub(super) async fn replace(
     mut response: Response<ResponseBody>,
     code: u16,
 ) -> Response<ResponseBody> {
-    let Some(exchange) = response.body_mut().take_exchange() else { return response };
+    let Some(mut exchange) = response.body_mut().take_exchange() else { return response };
+    // Without a backend for pages, the client gets a 404.
+    if request.routed.view.table.error_backend(request.routed.matched.action).is_none() {
+        exchange.record_replaced(code);
+    }
     let target = request.sent_target();
     let query = request.variables().canonical.query.as_deref();
     let mut page = fetch(request.routed, request.parts, (code, &target, query), exchange).await;

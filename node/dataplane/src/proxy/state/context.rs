@@ -95,6 +95,17 @@ pub struct ProxyContext {
     pub policies: PolicyState,
 }
 
+impl ProxyContext {
+    /// The rules that have failed recently on this peer. `wanted` selects by route and generation. `missing` is empty if
+    /// no rule was left out.
+    pub fn route_failures(
+        &self,
+        wanted: &dyn Fn(&Key, u64) -> bool,
+    ) -> meshgate_proto::admin::ListRouteFailuresResponse {
+        self.metrics.failures.report(&self.table.load(), wanted)
+    }
+}
+
 /// The state of one worker thread.
 pub struct LocalState {
     context: Arc<ProxyContext>,

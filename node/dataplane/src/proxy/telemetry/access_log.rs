@@ -83,6 +83,7 @@ struct Line {
 pub struct AccessLogWriter {
     queue: Receiver<Message>,
     output: Output,
+    dropped: Arc<AtomicU64>,
 }
 
 /// One line of the access log: an HTTP request, a TCP or TLS connection, or a UDP flow.
@@ -286,7 +287,9 @@ impl AccessLog {
 
     fn to_output(output: Output) -> (AccessLog, AccessLogWriter) {
         let (sender, queue) = sync_channel(QUEUE);
-        (AccessLog { queue: Some(sender), ..AccessLog::default() }, AccessLogWriter { queue, output })
+        let log = AccessLog { queue: Some(sender), ..AccessLog::default() };
+        let writer = AccessLogWriter { queue, output, dropped: Arc::clone(&log.dropped) };
+        (log, writer)
     }
 
     /// Keeps only the lines that `filter` matches.
@@ -348,7 +351,7 @@ impl Collector for DroppedLinesCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), std::fmt::Error> {
         let dropped = ConstCounter::new(self.0.load(Ordering::Relaxed));
         // metrics.md#process: counter
-        let help = "Access log lines dropped because the output could not keep up";
+        let help = "Access log lines dropped because the output could not keep up, or could not be written";
         let descriptor = encoder.encode_descriptor("meshgate_access_log_dropped", help, None, dropped.metric_type())?;
         dropped.encode(descriptor)
     }
@@ -364,15 +367,21 @@ impl AccessLogWriter {
             for message in std::iter::once(first).chain(self.queue.try_iter()).take(QUEUE) {
                 taken += 1;
                 match message {
-                    Message::Write(line) => write_line(&mut output, &line),
+                    Message::Write(line) => {
+                        self.dropped.fetch_add(write_line(&mut output, &line).is_err().into(), Ordering::Relaxed);
+                    }
                     Message::Reopen => {
                         let _ = output.flush();
                         output.get_mut().follow_path(true);
                     }
                 }
             }
-            // Ignore errors: a full disk must only lose lines.
-            let _ = output.flush();
+            // A full disk must only lose lines. What is buffered stays, so no line is cut in two.
+            if let Err(error) = output.flush() {
+                meshgate_runtime::warn_throttled!(
+                    "cannot write the access log; further lines are dropped and counted: {error}"
+                );
+            }
             if taken < QUEUE {
                 std::thread::sleep(WRITE_INTERVAL);
             }
@@ -380,12 +389,10 @@ impl AccessLogWriter {
     }
 }
 
-fn write_line(output: &mut impl Write, line: &Line) {
+fn write_line(output: &mut impl Write, line: &Line) -> io::Result<()> {
     let json = line.selection.as_ref().map_or_else(|| serde_json::to_string(line), |selection| selection.to_json(line));
-    if let Ok(json) = json {
-        // JSON allows some characters in a string that a terminal or log viewer would act on.
-        let _ = output.write_all((escape_controls(json, r"\u") + "\n").as_bytes());
-    }
+    // JSON allows some characters in a string that a terminal or log viewer would act on.
+    output.write_all((escape_controls(json?, r"\u") + "\n").as_bytes())
 }
 
 /// Unix time in seconds, with microseconds.
@@ -471,7 +478,7 @@ mod tests {
         for path in [('\0'..='\u{3000}').collect::<String>(), "\x7f".to_owned()] {
             let mut output = Vec::new();
             let record = Box::new(Record { path: path.clone(), ..*record() });
-            write_line(&mut output, &Line { record, selection: None, policy_name: None });
+            write_line(&mut output, &Line { record, selection: None, policy_name: None }).unwrap();
             let line = String::from_utf8(output).unwrap();
             assert!(!line.strip_suffix('\n').unwrap().chars().any(needs_escape));
             assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap()["path"], path);
@@ -503,6 +510,17 @@ mod tests {
             assert_eq!(parent(version, id, span), None, "{version} {id} {span}");
         }
         assert_eq!(trace(b""), None);
+    }
+
+    #[test]
+    fn lines_that_a_full_disk_loses_are_counted() {
+        let (log, writer) = AccessLog::open(&AccessLogTarget::File("/dev/full".into())).unwrap();
+        (0..1_000).for_each(|_| log.write(record()));
+        let dropped = Arc::clone(&log.dropped);
+        drop(log);
+        writer.unwrap().run();
+        let buffered = WRITE_BYTES / serde_json::to_string(&record()).unwrap().len();
+        assert!((1_000 - buffered..1_000).contains(&(dropped.load(Ordering::Relaxed) as usize)));
     }
 
     #[test]

@@ -71,6 +71,12 @@ impl<'a> BackendId<'a> {
         table.service(&service, self.port).into_iter().chain(table.udp_service(&service, self.port))
     }
 
+    /// Whether the backend has endpoints, and this peer has sent nothing to any of them, as after a rollout.
+    pub(super) fn is_untried(self, table: &Table) -> bool {
+        let endpoints = || self.ports(table).flat_map(|port| &port.endpoints);
+        endpoints().next().is_some() && endpoints().all(|endpoint| !endpoint.state.is_used())
+    }
+
     /// Whether the table shows that the backend has no endpoint, or a failing one.
     fn is_impaired(self, table: &Table) -> bool {
         self.ports(table).any(|port| port.endpoints.is_empty() || port.endpoints.iter().any(is_failing))

@@ -26,7 +26,7 @@ use prometheus_client::registry::Registry;
 use super::backend_log::{BackendId, BackendLog, status_reason};
 use super::latency::Latency;
 use super::mesh_metrics::CallerMetrics;
-use super::route_failures::{Ending, RouteFailures};
+use super::route_failures::RouteFailures;
 use super::stream_metrics::StreamMetrics;
 use super::workload_metrics::WorkloadMetrics;
 
@@ -409,11 +409,6 @@ impl ProxyMetrics {
         self.retries.get_or_create(&RetryLabels { reason, outcome }).inc();
     }
 
-    /// The rules of the `wanted` routes that have failed recently on this peer. `missing` is empty if those are all.
-    pub fn route_failures(&self, wanted: &dyn Fn(&Key) -> bool) -> meshgate_proto::admin::ListRouteFailuresResponse {
-        self.failures.report(wanted)
-    }
-
     /// Counts a request from another peer.
     pub fn hosted(&self) {
         self.total.hosted.fetch_add(1, Ordering::Relaxed);
@@ -441,8 +436,6 @@ impl ProxyMetrics {
             Some(status) => self.backends.failed(backend(), status_reason(status)),
             None => self.backends.finished(end.reason, backend),
         }
-        let status = end.status.map_or(0, |status| status.as_u16());
-        self.failures.record(rule, &Ending { status, reason: end.reason, failed: end.failed, backend: end.backend });
         self.finished(end);
     }
 

@@ -11,7 +11,7 @@ use std::time::Instant;
 
 use arc_swap::ArcSwap;
 use meshgate_core::snapshot::{Backend, Key};
-use meshgate_core::table::Matched;
+use meshgate_core::table::{Matched, Table};
 use meshgate_proto::admin as pb;
 use parking_lot::Mutex;
 
@@ -31,6 +31,11 @@ const SWEEP_MS: u64 = 1_000;
 /// The reasons of responses whose 5xx status is configured, and so intended.
 const INTENDED: [&str; 3] = [DIRECT_RESPONSE, "client_limited", "rate_limited"];
 
+/// The reasons of failures that new pods may have ended. With `ok`, the pod itself has sent the 5xx.
+const OF_PODS: [&str; 5] = [OK, "no_endpoints", "endpoints_refused", "all_refused", BROKEN];
+
+const BROKEN: &str = "upstream_broken";
+
 /// How a request, connection or flow ended.
 pub(crate) struct Ending {
     /// 0 without an HTTP response.
@@ -42,13 +47,27 @@ pub(crate) struct Ending {
     pub backend: Option<usize>,
 }
 
-/// The rules that have failed recently on this peer.
+/// A rule of one version of a route.
+#[derive(Clone, Copy, Hash)]
+struct RuleId<'a> {
+    route: &'a Key,
+    generation: u64,
+    index: usize,
+}
+
+impl<'a> RuleId<'a> {
+    fn of(rule: &Matched<'a>) -> Self {
+        RuleId { route: rule.route, generation: rule.generation(), index: rule.rule() }
+    }
+}
+
+/// The rules that have failed recently on this peer. Times are milliseconds since `start`, and 0 stands for never.
 pub(crate) struct RouteFailures {
     has_rules: AtomicBool,
     rules: ArcSwap<Rules>,
     /// Held to replace `rules`.
     writing: Mutex<()>,
-    /// Like all times here, these are milliseconds since `start`, and 0 stands for never.
+    /// When rules to forget were last searched for.
     swept: AtomicU64,
     /// When a failure was last left out for lack of room.
     overflowed: AtomicU64,
@@ -56,11 +75,12 @@ pub(crate) struct RouteFailures {
     start: Instant,
 }
 
-/// By the hash of the route and the rule's index.
+/// By the hash of the [`RuleId`].
 type Rules = HashMap<u64, Arc<Rule>, foldhash::fast::RandomState>;
 
 struct Rule {
     route: Key,
+    generation: u64,
     index: usize,
     /// The failures since the last success.
     count: AtomicU64,
@@ -95,10 +115,22 @@ impl RouteFailures {
         if end.failed || end.status >= 500 {
             if !INTENDED.contains(&end.reason) && LogOutcome::by(end.reason, true).level == "error" {
                 let backend = end.backend.and_then(|index| rule.action.backends.get(index));
-                self.failed(rule.route, rule.rule(), end, backend, self.now());
+                self.failed(RuleId::of(rule), end, backend, self.now());
             }
         } else if self.has_rules.load(Relaxed) && end.reason == OK {
-            self.succeeded(rule.route, rule.rule(), self.now());
+            self.succeeded(RuleId::of(rule), self.now());
+        }
+    }
+
+    /// Records that a connection has reached a pod. That is a success unless the rule's last connection broke afterwards.
+    pub(crate) fn record_open(&self, rule: &Matched<'_>) {
+        if !self.has_rules.load(Relaxed) {
+            return;
+        }
+        let id = RuleId::of(rule);
+        let has_broken = |known: &Arc<Rule>| known.error.lock().reason == BROKEN;
+        if !self.rules.load().get(&self.hasher.hash_one(id)).is_some_and(has_broken) {
+            self.succeeded(id, self.now());
         }
     }
 
@@ -107,11 +139,10 @@ impl RouteFailures {
     }
 
     #[cold]
-    fn failed(&self, route: &Key, index: usize, end: &Ending, backend: Option<&Backend>, now: u64) {
+    fn failed(&self, id: RuleId<'_>, end: &Ending, backend: Option<&Backend>, now: u64) {
         self.sweep(now);
-        let id = self.hasher.hash_one((route, index));
-        let known = self.rules.load().get(&id).cloned();
-        let Some(rule) = known.or_else(|| self.insert(id, route, index, now)) else {
+        let known = self.rules.load().get(&self.hasher.hash_one(id)).cloned();
+        let Some(rule) = known.or_else(|| self.insert(id, now)) else {
             return self.overflowed.store(now, Relaxed);
         };
         rule.count.fetch_add(1, Relaxed);
@@ -125,10 +156,10 @@ impl RouteFailures {
         }
     }
 
-    fn succeeded(&self, route: &Key, index: usize, now: u64) {
+    fn succeeded(&self, id: RuleId<'_>, now: u64) {
         self.sweep(now);
         let rules = self.rules.load();
-        let Some(rule) = rules.get(&self.hasher.hash_one((route, index))) else { return };
+        let Some(rule) = rules.get(&self.hasher.hash_one(id)) else { return };
         // Reading first keeps the threads from taking the cache line from each other.
         if rule.count.load(Relaxed) != 0 || rule.succeeded.load(Relaxed) != now {
             rule.count.store(0, Relaxed);
@@ -136,13 +167,16 @@ impl RouteFailures {
         }
     }
 
-    fn insert(&self, id: u64, route: &Key, index: usize, now: u64) -> Option<Arc<Rule>> {
+    fn insert(&self, id: RuleId<'_>, now: u64) -> Option<Arc<Rule>> {
         if self.rules.load().len() >= MAX_RULES {
             return None;
         }
         let (count, succeeded, error) = Default::default();
-        let rule = Arc::new(Rule { route: route.clone(), index, count, failed: now.into(), succeeded, error });
-        self.change(|rules| (rules.len() < MAX_RULES).then(|| Arc::clone(rules.entry(id).or_insert(rule))))
+        let RuleId { route, generation, index } = id;
+        let rule =
+            Arc::new(Rule { route: route.clone(), generation, index, count, failed: now.into(), succeeded, error });
+        let hash = self.hasher.hash_one(id);
+        self.change(|rules| (rules.len() < MAX_RULES).then(|| Arc::clone(rules.entry(hash).or_insert(rule))))
     }
 
     /// Forgets the rules that have not failed for long. If there is no room, it also forgets those that have recovered.
@@ -168,15 +202,15 @@ impl RouteFailures {
         result
     }
 
-    /// The rules of the `wanted` routes, including those that have succeeded since. If some were left out for lack of
-    /// room, `missing` has one empty entry.
-    pub(crate) fn report(&self, wanted: &dyn Fn(&Key) -> bool) -> pb::ListRouteFailuresResponse {
-        self.report_at(wanted, self.now())
+    /// The rules of the `wanted` routes and generations, including those that have succeeded since, but not those whose
+    /// pods have all been replaced. If some were left out for lack of room, `missing` has one empty entry.
+    pub(crate) fn report(&self, table: &Table, wanted: &dyn Fn(&Key, u64) -> bool) -> pb::ListRouteFailuresResponse {
+        self.report_at(&|rule| wanted(&rule.route, rule.generation) && !rule.has_new_pods(table), self.now())
     }
 
-    fn report_at(&self, wanted: &dyn Fn(&Key) -> bool, now: u64) -> pb::ListRouteFailuresResponse {
+    fn report_at(&self, wanted: &dyn Fn(&Rule) -> bool, now: u64) -> pb::ListRouteFailuresResponse {
         let rules = self.rules.load();
-        let recent = rules.values().filter(|rule| is_recent(&rule.failed, now) && wanted(&rule.route));
+        let recent = rules.values().filter(|rule| is_recent(&rule.failed, now) && wanted(rule));
         let mut response = pb::ListRouteFailuresResponse::default();
         response.failures.extend(recent.map(|rule| rule.describe(now)));
         response.missing.extend(is_recent(&self.overflowed, now).then(pb::MissingNode::default));
@@ -193,6 +227,14 @@ fn is_recent(time: &AtomicU64, now: u64) -> bool {
 }
 
 impl Rule {
+    fn has_new_pods(&self, table: &Table) -> bool {
+        let error = self.error.lock();
+        let backend = error.backend.as_ref().and_then(|backend| BackendId::of(&backend.target));
+        self.count.load(Relaxed) > 0
+            && OF_PODS.contains(&error.reason)
+            && backend.is_some_and(|it| it.is_untried(table))
+    }
+
     fn describe(&self, now: u64) -> pb::RouteFailure {
         let error = self.error.lock();
         let mut failure = pb::RouteFailure::default();
@@ -213,41 +255,45 @@ impl Rule {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::LazyLock;
+
     use meshgate_core::snapshot::Kind;
 
     use super::*;
 
     const REFUSED: Ending = Ending { status: 503, reason: "endpoints_refused", failed: true, backend: None };
 
-    fn route() -> Key {
-        Key::new(Kind::HttpRoute, "shop", "cart")
+    static ROUTE: LazyLock<Key> = LazyLock::new(|| Key::new(Kind::HttpRoute, "shop", "cart"));
+
+    fn id(index: usize) -> RuleId<'static> {
+        RuleId { route: &ROUTE, generation: 1, index }
     }
 
     #[test]
     fn a_success_ends_the_run_of_its_own_rule_only() {
         let failures = RouteFailures::new();
         for rule in [0, 0, 1] {
-            failures.failed(&route(), rule, &REFUSED, None, 10);
+            failures.failed(id(rule), &REFUSED, None, 10);
         }
-        failures.succeeded(&route(), 1, 20);
+        failures.succeeded(id(1), 20);
         let mut rules = failures.report_at(&|_| true, 30).failures;
         rules.sort_by_key(|it| it.rule);
         let figures = Vec::from_iter(rules.iter().map(|it| (it.count, it.age_ms, it.success_age_ms, it.status)));
         assert_eq!(figures, [(2, 20, None, 503), (0, 20, Some(10), 503)]);
 
-        failures.succeeded(&route(), 2, 10 + REMEMBER_MS);
+        failures.succeeded(id(2), 10 + REMEMBER_MS);
         assert!(!failures.has_rules.load(Relaxed));
     }
 
     #[test]
     fn a_failure_without_room_is_reported_and_recovered_rules_make_room() {
         let failures = RouteFailures::new();
-        (0..=MAX_RULES).for_each(|rule| failures.failed(&route(), rule, &REFUSED, None, 1));
+        (0..=MAX_RULES).for_each(|rule| failures.failed(id(rule), &REFUSED, None, 1));
         let report = failures.report_at(&|_| true, 2);
         assert_eq!((report.failures.len(), report.missing.len()), (MAX_RULES, 1));
 
-        failures.succeeded(&route(), 0, 2);
-        failures.failed(&route(), MAX_RULES, &REFUSED, None, SWEEP_MS);
+        failures.succeeded(id(0), 2);
+        failures.failed(id(MAX_RULES), &REFUSED, None, SWEEP_MS);
         assert!(failures.report_at(&|_| true, SWEEP_MS).failures.iter().any(|it| it.rule as usize == MAX_RULES));
     }
 }

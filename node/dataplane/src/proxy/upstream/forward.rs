@@ -296,6 +296,7 @@ impl Forward<'_> {
             parts.extensions.insert(meshgate_http::Undated::default());
         }
         exchange.record_response(parts.status, OK, false);
+        exchange.record_grpc_status(&parts);
         if let Some(target) = self.take_accel_headers(&mut parts.headers).filter(|_| upgraded.is_none()) {
             parts.extensions.insert(AccelRedirect(target));
             // An empty body of a backend would end the exchange.
