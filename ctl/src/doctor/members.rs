@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use meshgate_core::compile::codes::AMBIENT_OFF;
 use meshgate_proto::admin::{self as proto, HeadId, ListFindingsRequest, VerifyRequest, VerifyResponse};
 use meshgate_version::{Build, OPTIMIZE_ADVICE};
 
@@ -201,7 +202,14 @@ fn findings(response: Result<proto::ListFindingsResponse, String>) -> Check {
             errors,
             "Correct these objects. `meshctl analyze` lists all findings, and `meshctl explain CODE` prints a remedy.",
         )
-        .problem(Status::Failed, "the mesh has reached a limit", with_codes(&[LIMIT_REACHED]), LIMIT_ADVICE)
+        .problem(
+        Status::Failed,
+        "labeled pods are not protected, because the ambient mesh is off",
+        with_codes(&[AMBIENT_OFF.id]),
+        "Turn it on with the chart's ambient.enabled, which an upgrade with other values may have lost. If you have \
+         turned it off on purpose, remove the labels.",
+    )
+    .problem(Status::Failed, "the mesh has reached a limit", with_codes(&[LIMIT_REACHED]), LIMIT_ADVICE)
         .problem(Status::Warning, "the mesh is close to a limit", with_codes(&[LIMIT_NEAR]), LIMIT_ADVICE)
         .problem(
             Status::Warning,

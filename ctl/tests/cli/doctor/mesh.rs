@@ -300,3 +300,12 @@ fn a_resource_over_quota_fails_the_findings() {
     site.admin.findings.findings = vec![error("MG0505", "HTTPRoute", "cart")];
     assert_eq!(site.doctor().problems(), ["findings failed"]);
 }
+
+#[test]
+fn labeled_pods_without_the_ambient_mesh_fail_the_findings() {
+    let mut site = Site::new();
+    let mut finding = error("MG0374", "Namespace", "shop");
+    finding.severity = "warning".into();
+    site.admin.findings.findings = vec![finding];
+    assert_eq!(site.doctor().problems(), ["findings failed"]);
+}
