@@ -153,6 +153,8 @@ def late_deletion(run: Run) -> None:
     cluster.delete_pod(old)
     pod = cluster.add_pod("vault/heir", cluster.nodes[1], addresses)
     run.equal("the plugin holds the pod back", "has not reported" in pod.run_plugin(), True)
+    with without_leader(run, frozen=True):
+        run.equal("also while the leader does not respond", "has not reported" in pod.run_plugin(), True)
     cluster.apply()
     start(run, pod)
     run.becomes("once the leader has read the deletion", direct(caller, pod), "encrypted")
