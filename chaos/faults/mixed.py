@@ -1,5 +1,6 @@
 """A mesh of released and new peers, with relays, while routes and endpoints keep changing."""
 
+import copy
 import itertools
 import random
 from typing import Any
@@ -45,10 +46,14 @@ class MixedVersions(RelayFault):
         """Kills a peer and starts it again amid changes. The peers can agree only once the changes have stopped."""
         with self.fleet.churn(), repeating(self.replace_endpoint, CHANGE_SECONDS):
             peer.kill()
-            self.broke(f"killed {peer.node}, {role}, with SIGKILL", *ledger.outage(peer))
+            # A peer knows only its latest outage, and it may be killed again.
+            outage = copy.copy(peer)
+            self.broke(f"killed {peer.node}, {role}, with SIGKILL", *ledger.outage(outage))
             self.edit_reaches_others(peer)
             peer.binary = binary or peer.binary
             peer.start()
+            self.eventually(f"{peer.node} is ready", peer.ready, 10)
+            outage.up_since = peer.up_since
             version = self.fleet.edit()
             self.eventually("the next edit is live on all peers", lambda: all(it.probe() == version for it in self.fleet.peers), 10)
             self.eventually("all clients get responses for 2 s", lambda: self.load.clean_for(2), 20)
