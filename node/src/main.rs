@@ -203,6 +203,7 @@ impl Run {
         options.issuer_secret = loaded.issuer_secret;
         options.watch_namespaces = loaded.watch_namespaces;
         options.startup_taint_key = loaded.startup_taint_key;
+        options.scales_to_zero = loaded.scales_to_zero;
         options.full_metrics_max_nodes = loaded.full_metrics_max_nodes;
         let filter =
             self.access_log_filter.filter(|text| !text.trim().is_empty()).map(|text| text.parse::<OutcomeFilter>());

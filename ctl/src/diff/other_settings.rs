@@ -57,7 +57,8 @@ pub fn digest(resource: &Resource) -> Option<String> {
         ),
         Resource::Service(service) => unlisted!(
             service, Service::default();
-            ports, udp, affinity, distribution, internal_local, cluster_ips, retry, exposure, selector, http_ports
+            ports, udp, affinity, distribution, internal_local, cluster_ips, retry, exposure, selector, http_ports,
+            endpoint_wait, sleep
         ),
         Resource::Pod(pod) => unlisted!(pod, Pod::default(); workload, exclusions, host_addresses, foreign_policy),
         // `restrictions` spells the fields of `access` that it does not know.
@@ -68,7 +69,7 @@ pub fn digest(resource: &Resource) -> Option<String> {
             settings.backend, settings.request_buffering, settings.session_cookie, settings.rewrite, settings.redirect,
             settings.request_headers, settings.response_templates, settings.success_headers, settings.response_body,
             settings.max_head_size, settings.refuses_trace, settings.has_nginx_cors, settings.uses_unverified_tls,
-            settings.hidden_errors, settings.keeps_underscores
+            settings.hidden_errors, settings.keeps_underscores, settings.standby
         ),
         Resource::AuthorizationPolicy(policy) => unlisted!(
             policy, AuthorizationPolicy::new(AuthorizationTarget::Gateways(Vec::new()), AuthorizationRules::default());

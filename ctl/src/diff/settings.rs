@@ -317,6 +317,7 @@ pub fn of_backend(config: &Config, target: &BackendTarget, rule: Spoken, facts: 
             add(port.app, port.tls.as_deref(), port.proxy_protocol);
             facts.setting("session affinity", port.affinity.spell());
             facts.setting("retry budget", port.retry.spell());
+            facts.setting("wait for endpoints", table.endpoint_wait(service).spell());
             facts.add(Aspect::Backend, "pods", pods);
         }
         BackendTarget::External(external) => {

@@ -181,6 +181,12 @@ impl<'c> Tracer<'c> {
             let names = branches.iter().map(|(name, _)| name.as_str());
             facts.add(Aspect::Backend, BACKEND, outcome::shares(names.zip(weights.clone())));
         }
+        let standbys = branches.iter().zip(weights.clone()).filter(|(_, weight)| *weight == 0);
+        facts.add(
+            Aspect::Backend,
+            "standby",
+            Vec::from_iter(standbys.map(|((name, _), _)| name.as_str())).join(", then "),
+        );
         // One Service may be listed twice, with different filters.
         if branches.iter().map(|(name, _)| name).collect::<BTreeSet<_>>().len() < branches.len() {
             let total: f64 = weights.clone().map(f64::from).sum();

@@ -27,6 +27,8 @@ pub struct ExtendedConfig {
     pub startup_taint_key: Option<String>,
     /// `kubernetes.fullMetricsMaxNodes`.
     pub full_metrics_max_nodes: Option<u32>,
+    /// `kubernetes.scaleToZero`.
+    pub scales_to_zero: bool,
 }
 
 /// The sections that have further keys.
@@ -57,6 +59,7 @@ impl ExtendedConfig {
             watch_namespaces: sections.kubernetes.as_ref().map_or(Ok(None), KubernetesSection::watch_namespaces)?,
             startup_taint_key: sections.kubernetes.as_ref().map_or(Ok(None), KubernetesSection::startup_taint_key)?,
             full_metrics_max_nodes: sections.kubernetes.as_ref().and_then(KubernetesSection::full_metrics_max_nodes),
+            scales_to_zero: sections.kubernetes.as_ref().is_some_and(KubernetesSection::scales_to_zero),
             issuer_secret: sections.kubernetes.map_or(Ok(None), KubernetesSection::issuer_secret)?,
         })
     }

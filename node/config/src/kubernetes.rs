@@ -104,6 +104,9 @@ pub(super) struct KubernetesSection {
     /// has them for only a few. If unset, it is 100.
     #[serde(default)]
     full_metrics_max_nodes: Option<u32>,
+    /// Lets the leader [scale idle workloads to zero](../guides/scale-to-zero.md) and back. Only reconcilers use it.
+    #[serde(default)]
+    scale_to_zero: bool,
 }
 
 impl From<KubernetesSection> for Kubernetes {
@@ -156,6 +159,10 @@ impl KubernetesSection {
 
     pub(super) fn full_metrics_max_nodes(&self) -> Option<u32> {
         self.full_metrics_max_nodes
+    }
+
+    pub(super) fn scales_to_zero(&self) -> bool {
+        self.scale_to_zero
     }
 
     pub(super) fn issuer_secret(self) -> anyhow::Result<Option<String>> {

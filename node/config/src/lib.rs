@@ -273,6 +273,7 @@ impl Config {
             watch_namespaces,
             startup_taint_key,
             full_metrics_max_nodes,
+            scales_to_zero,
         } = ExtendedConfig::load(path, overrides)?;
         let path = path.display();
         ensure!(
@@ -291,6 +292,7 @@ impl Config {
             full_metrics_max_nodes.is_none(),
             "configuration {path}: kubernetes.fullMetricsMaxNodes: needs `ExtendedConfig::load`"
         );
+        ensure!(!scales_to_zero, "configuration {path}: kubernetes.scaleToZero: needs `ExtendedConfig::load`");
         ensure!(issuer_secret.is_none(), "configuration {path}: kubernetes.issuerSecret: needs `ExtendedConfig::load`");
         Ok(config)
     }

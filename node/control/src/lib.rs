@@ -26,7 +26,9 @@ mod quota;
 mod ready_since;
 mod references;
 mod session;
+mod sleep_board;
 pub mod source;
+mod standby_use;
 pub mod status_store;
 mod trust;
 mod unwind_safe;
@@ -59,6 +61,7 @@ pub use self::node_sets::SealingKeySource;
 use self::query::Query;
 pub use self::query::QueryView;
 pub use self::quota::QuotaLimits;
+use self::sleep_board::SleepBoard;
 use self::source::{Nodes, SourceConfig, Wake};
 use self::trust::TrustInputs;
 
@@ -159,6 +162,7 @@ pub struct LeaderHandle {
     trust: Arc<TrustInputs>,
     claims: Arc<Inbox>,
     key_sets: Arc<KeySetChannels>,
+    sleep: Arc<SleepBoard>,
 }
 
 impl LeaderHandle {
@@ -262,6 +266,7 @@ struct LeaderState {
     trust: Arc<TrustInputs>,
     claims: Arc<Inbox>,
     key_sets: Arc<KeySetChannels>,
+    sleep: Arc<SleepBoard>,
 }
 
 /// Creates a reconciler. Returns its handle and the future that runs it.
@@ -295,6 +300,7 @@ pub fn start_with_keys(
         trust: Arc::default(),
         claims: Arc::default(),
         key_sets: Arc::clone(&key_sets),
+        sleep: Arc::default(),
     };
     let claims = Arc::clone(&handle.claims);
     let state = LeaderState {
@@ -308,6 +314,7 @@ pub fn start_with_keys(
         key_source,
         trust: Arc::clone(&handle.trust),
         key_sets,
+        sleep: Arc::clone(&handle.sleep),
     };
     let running = async move {
         let Some(keys) = state.key_source.clone() else { return run(config, state, terms, drain).await };

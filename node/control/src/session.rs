@@ -34,6 +34,7 @@ use crate::last_good::LastGood;
 use crate::node_sets::NodeSets;
 use crate::older_versions::rollback::{Marker, NewRestrictions};
 use crate::query::{Query, QueryPacer, QueryView};
+use crate::sleep_board::SleepBoard;
 use crate::source::SourceConfig;
 use crate::status_store::{PassResult, StatusStore};
 use crate::trust::TrustInputs;
@@ -80,6 +81,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
     compiler.resume_enrollment(enrolled.map(|(key, _)| Arc::clone(&key.name)).chain(source.enrolled()));
     let kept = LastGood::from_first_read(&mut batch, &held.1);
     desk.claims.begin(term.epoch);
+    desk.sleep.begin();
     let claims = (config.settings.ambient != AmbientMode::Disabled).then(|| Ledger::resume(&batch.changes, &held.1));
     let older_until = was_for_older_peers(&held.1).then(|| Instant::now() + DISCOVERY_TIME);
     let key_sets = KeySetPublisher::new(&desk.key_sets, term.epoch, &held.1);
@@ -98,6 +100,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         restrictions: NewRestrictions::default(),
         trust: &desk.trust,
         inbox: &desk.claims,
+        sleep: &desk.sleep,
         claims,
         first: true,
         last_good: kept,
@@ -167,6 +170,7 @@ struct LeaderSession<'a> {
     restrictions: NewRestrictions,
     trust: &'a TrustInputs,
     inbox: &'a Inbox,
+    sleep: &'a SleepBoard,
     /// `None` without the ambient mesh.
     claims: Option<Ledger>,
     first: bool,
@@ -218,6 +222,7 @@ impl LeaderSession<'_> {
             } else if changed
                 || self.trust.has_changes()
                 || self.key_sets.has_changes()
+                || self.sleep.has_changes()
                 || self.update_claims()
                 || self.update_surroundings(source)
             {
@@ -286,7 +291,8 @@ impl LeaderSession<'_> {
         self.trouble.0.clear();
         let Batch { mut changes, keys, findings: of_source, moved, refused, refusals, .. } = batch;
         let freed = self.last_good.release(&refused, &mut changes);
-        let marker = self.trust.marker(self.restrictions.update(&changes, &refused));
+        let of_sleep = if self.sleep.apply(&mut changes) { Marker::StandbyOrSleep } else { Marker::None };
+        let marker = self.trust.marker(self.restrictions.update(&changes, &refused)).max(of_sleep);
         self.pending.extend(self.trust.take_removed(self.publisher.snapshot(), self.first));
         self.update_claims();
         let address_plan = self.claims.as_mut().map(|claims| claims.apply(&mut changes));

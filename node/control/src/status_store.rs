@@ -1,7 +1,9 @@
 //! The leader's in-memory record of objects, findings, statuses and when each resource was published.
 //!
-//! The leader session writes it, except for what nodes report about their pods and the findings about trust. The admin
-//! API and the Kubernetes writers read it.
+//! The leader session writes it, except for the findings in [`reported`]. The admin API
+//! and the Kubernetes writers read it.
+
+mod reported;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet, VecDeque};
 use std::sync::Arc;
@@ -74,6 +76,10 @@ struct Contents {
     source_error: Option<Finding>,
     /// Findings about pods that their nodes fail to capture.
     uncaptured: Vec<Finding>,
+    /// Findings that gateways keep alive by their reports, each with its end.
+    passing: BTreeMap<Finding, Instant>,
+    /// Findings about workloads that cannot sleep.
+    of_workloads: Vec<Finding>,
     /// Findings about the mesh's trust, by code. They outlast a session.
     trust: BTreeMap<&'static str, Finding>,
     statuses: HashMap<ObjectRef, Arc<ObjectStatus>>,
@@ -106,6 +112,8 @@ impl Contents {
             .chain(&self.of_nodes)
             .chain(&self.source_error)
             .chain(self.trust.values())
+            .chain(&self.of_workloads)
+            .chain(self.passing.iter().filter(|(_, until)| Instant::now() < **until).map(|(finding, _)| finding))
     }
 }
 
@@ -368,23 +376,6 @@ impl StatusReader {
     pub(crate) fn compiler_findings_with(&self, codes: &[&str]) -> Vec<Finding> {
         let is_wanted = |finding: &&Finding| codes.contains(&finding.code);
         self.read(|pages| pages.compiled.values().flatten().filter(is_wanted).cloned().collect())
-    }
-
-    /// The findings about pods that their nodes fail to capture.
-    pub(crate) fn capture_findings(&self) -> Vec<Finding> {
-        self.read(|pages| pages.uncaptured.clone())
-    }
-
-    /// Replaces the findings about pods that their nodes fail to capture.
-    pub fn set_capture_findings(&self, findings: Vec<Finding>) {
-        self.contents.write().uncaptured = findings;
-    }
-
-    /// Sets or clears a finding about the mesh's trust or capacity, which belongs to no object of the source.
-    pub fn set_trust_finding(&self, code: &'static str, severity: Severity, message: Option<String>) {
-        let mut contents = self.contents.write();
-        contents.trust.remove(code);
-        contents.trust.extend(message.map(|message| (code, Finding::new(code, severity, message))));
     }
 
     /// The conditions of an object.

@@ -193,12 +193,13 @@ impl<'t> Reserved<'t> {
 }
 
 /// The credentials of one request that only access filters may see.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub struct Withheld {
     headers: Vec<WithheldHeader>,
     parameters: Vec<String>,
 }
 
+#[derive(Clone)]
 struct WithheldHeader {
     name: HeaderName,
     value: HeaderValue,
@@ -300,6 +301,7 @@ impl Withheld {
 }
 
 /// A request's target without its credentials.
+#[derive(Clone)]
 pub struct RedactedTarget {
     canonical: Canonical,
     /// In the client's spelling.

@@ -41,6 +41,7 @@ pub mod resume;
 pub mod route_regex;
 pub mod sanitize;
 pub mod session;
+pub mod sleep;
 pub mod snapshot;
 pub mod snippet;
 pub mod table;

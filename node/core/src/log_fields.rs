@@ -19,5 +19,5 @@ pub fn header_of(field: &str) -> Option<HeaderName> {
 
 /// Whether a field can be chosen.
 pub fn is_field(field: &str) -> bool {
-    DEFAULT_FIELDS.split_whitespace().any(|known| known == field) || header_of(field).is_some()
+    DEFAULT_FIELDS.split_whitespace().chain(["standby"]).any(|known| known == field) || header_of(field).is_some()
 }

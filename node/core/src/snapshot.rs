@@ -45,6 +45,7 @@ mod sandbox;
 mod service;
 mod service_exposure;
 mod service_selector;
+mod standby;
 mod tls;
 mod tls_host;
 mod tracing;
@@ -105,6 +106,7 @@ pub use service::{
 };
 pub use service_exposure::{NodePort, ServiceExposure};
 pub use service_selector::{PodPort, ServiceSelector};
+pub use standby::Standby;
 pub use tracing::{AttributeSource, Tracing};
 
 pub use tls::{

@@ -35,8 +35,8 @@ use super::renew::{Renewal, RenewalAlarm};
 use super::takeover::Takeover;
 use super::workloads::{Certifier, IssuingHandler, WorkloadCertifier};
 use super::{
-    RunOptions, Tasks, adapters, candidate, data_plane, discovery, key_sets, new_pods, node_metadata, pod_failures,
-    published_state, ready, views, wiring, workloads,
+    RunOptions, Tasks, adapters, availability, candidate, data_plane, discovery, key_sets, new_pods, node_metadata,
+    pod_failures, published_state, ready, views, wiring, workloads,
 };
 use crate::admin::AdminContext;
 use crate::admin::ambient::PodReporter;
@@ -114,8 +114,16 @@ pub(super) async fn build(
         tasks.spawn_ok("key set requests", calls);
     }
 
+    let peer = availability::Peer {
+        caller: mesh.caller.clone(),
+        members: members.clone(),
+        applied: mesh.replica.applied.clone(),
+    };
+    data.proxy
+        .iter()
+        .for_each(|proxy| tasks.spawn_ok("availability", peer.clone().report(Arc::clone(proxy), drain.clone())));
     let leader = match config.has(Role::Reconciler) {
-        true => Some(base.reconciler(&mesh.replica, members.clone(), tasks).await?),
+        true => Some(base.reconciler(&mesh, members.clone(), tasks).await?),
         false => None,
     };
     base.maintain_membership(&cluster, &mesh.replica, leader.clone(), tasks).await?;
@@ -138,7 +146,13 @@ pub(super) async fn build(
     };
     let admin = base.admin_api(context, tasks);
     base.watch_capacity(Arc::clone(&admin.context), tunnel.metrics().clone(), tasks);
-    mesh.forward.set(forward_handler(&admin, base.ca(), mesh.replica.table, data.ambient));
+    let others = forward_handler(&admin, base.ca(), mesh.replica.table, data.ambient);
+    mesh.forward.set(Arc::new(availability::Handler {
+        peer,
+        proxy: data.proxy,
+        leader: admin.context.leader.clone(),
+        others,
+    }));
     takeover.start(tasks, Arc::clone(&readiness), drain.clone());
     let health = Health { telemetry: base.telemetry, readiness };
     handles.push(wiring::admin_thread(tasks, admin_sockets, admin, health, drain.clone())?);
@@ -429,10 +443,12 @@ impl<'a> Base<'a> {
     /// Runs for election and leads when elected.
     async fn reconciler(
         &self,
-        replica: &Handles,
+        Replication { replica, caller, .. }: &Replication,
         members: watch::Receiver<Arc<Members>>,
         tasks: &mut Tasks,
     ) -> anyhow::Result<LeaderHandle> {
+        let peer =
+            availability::Peer { caller: caller.clone(), members: members.clone(), applied: replica.applied.clone() };
         let ca = self.ca().context("this process does not hold the mesh's CA, so it can't lead")?;
         let sealing_key = Some(self.keys.keep(&ca.sealing_key())?);
         let settings = Settings { sealing_key, ..self.config.compile_settings()? };
@@ -477,6 +493,7 @@ impl<'a> Base<'a> {
         };
         let (leader, leading) = start_with_keys(config, self.member.issuer.key_source(), terms, self.drain.clone());
         leader.set_has_outside_issuer(self.options.issuer_secret.is_some());
+        self.scale_workloads(&leader, peer, tasks).await?;
         tasks.spawn("reconciler", leading);
         let fetcher = self.telemetry.register(|registry| leader.key_set_fetcher(resolver, registry));
         tasks.spawn_ok("key sets", fetcher.run(self.drain.clone()));

@@ -116,8 +116,8 @@ pub(super) async fn start_writers(
         told,
     };
     tasks.spawn_ok("Services of Gateways", services.run_with(published.closing, drain.clone()));
+    tasks.spawn_ok("events", api_server::events::run(client.clone(), leader.clone(), drain.clone()));
     if kubernetes.ambient {
-        tasks.spawn_ok("events", api_server::events::run(client.clone(), leader.clone(), drain.clone()));
         let is_due = move |node: &TaintedNode| is_protected(&published.members.borrow(), node);
         let taints = startup_taint::run(client.clone(), source.view(), leader.clone(), is_due, drain.clone());
         tasks.spawn_ok("startup taints", taints);

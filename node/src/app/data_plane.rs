@@ -44,6 +44,8 @@ pub(super) struct DataPlane {
     pub pods: CapturedPods,
     /// The proxy, if this peer has the ambient mesh.
     pub ambient: Option<Arc<ProxyContext>>,
+    /// The proxy, if this peer is a gateway.
+    pub proxy: Option<Arc<ProxyContext>>,
     /// The state that the admin API shows.
     pub surroundings: Arc<dyn DataPlaneInfo>,
     /// The key sets that the proxy wants the leader to fetch now.
@@ -113,8 +115,9 @@ pub(super) fn start(
     let key_requests = base.start_policies(&proxy, tasks);
     let (pods, shown) = (proxy.pods.clone(), captured.clone());
     let ambient = pods.is_enabled().then(|| Arc::clone(&proxy));
-    let surroundings = Arc::new(adapters::DataPath { live: live.clone(), tunnel, proxy, captured: shown });
-    Ok(DataPlane { live, done, captured, pods, ambient, surroundings, key_requests })
+    let surroundings =
+        Arc::new(adapters::DataPath { live: live.clone(), tunnel, proxy: Arc::clone(&proxy), captured: shown });
+    Ok(DataPlane { live, done, captured, pods, ambient, proxy: Some(proxy), surroundings, key_requests })
 }
 
 /// Starts the stub for a process without the gateway role. It reports every applied head as live.
@@ -145,6 +148,7 @@ pub(super) fn none(
         captured,
         pods: CapturedPods::default(),
         ambient: None,
+        proxy: None,
         surroundings,
         key_requests: None,
     })

@@ -3,6 +3,7 @@
 
 mod adapters;
 mod affinity_file;
+mod availability;
 mod build;
 mod candidate;
 mod capacity;
@@ -88,6 +89,8 @@ pub struct RunOptions {
     /// The most gateways with which there are metrics about every other peer. `None` is 100 on a cluster, and no limit
     /// in directory mode.
     pub full_metrics_max_nodes: Option<u32>,
+    /// Whether the leader scales idle workloads to zero and back.
+    pub scales_to_zero: bool,
     /// The traffic that the access log keeps. `None` stands for all.
     pub access_log_filter: Option<OutcomeFilter>,
 }

@@ -14,13 +14,17 @@ use meshgate_core::snapshot::{
 };
 
 use super::check::{Checker, quote};
-use super::{code, exposure};
+use super::{code, duration, exposure};
 
 /// The label that ties an EndpointSlice to its Service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";
 
 /// Enables the PROXY protocol towards the pods, on all ports of the Service.
 const PROXY_PROTOCOL: &str = "meshgate.dev/proxy-protocol";
+
+/// Lets traffic wait for an endpoint, for at most the duration in its value.
+const WAIT_FOR_ENDPOINTS: &str = "meshgate.dev/wait-for-endpoints";
+const MAX_ENDPOINT_WAIT: Duration = Duration::from_secs(600);
 
 const PROTOCOLS: [&str; 3] = ["TCP", "UDP", "SCTP"];
 
@@ -81,6 +85,7 @@ pub(super) fn service(object: core::Service, check: &mut Checker) -> Service {
         true => Vec::new(),
         false => addresses(["spec.clusterIP", "spec.clusterIPs"], spec.cluster_ip, spec.cluster_ips, check),
     };
+    service.endpoint_wait = endpoint_wait(object.metadata.annotations.as_ref(), check);
     service.proxy_protocol = proxy_protocol(object.metadata.annotations, check);
     service.ports = ports;
     service.external_ports = external_ports;
@@ -129,6 +134,18 @@ fn distribution(text: Option<&str>, check: &mut Checker) -> TrafficDistribution 
             TrafficDistribution::Any
         }
     }
+}
+
+/// How long traffic waits for an endpoint. Zero is no wait.
+fn endpoint_wait(annotations: Option<&BTreeMap<String, String>>, check: &mut Checker) -> Option<Duration> {
+    let text = annotations?.get(WAIT_FOR_ENDPOINTS)?;
+    let wait = duration::parse(text.trim()).filter(|wait| *wait <= MAX_ENDPOINT_WAIT);
+    if wait.is_none() {
+        let message =
+            format!("{} is ignored, so traffic does not wait: must be a duration up to 10m, such as 2m", quote(text));
+        check.error(code::VALUE, &format!("metadata.annotations[\"{WAIT_FOR_ENDPOINTS}\"]"), message);
+    }
+    wait.filter(|wait| !wait.is_zero())
 }
 
 /// Whether the pods expect a PROXY protocol header.

@@ -151,7 +151,7 @@ fn reject_type(failure: &Failure, check: &mut Checker) {
     check.refuse(code::TYPE, failure.path(), format!("must be {expected}"));
 }
 
-fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
+fn declared(mut spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     access::check_combinations(&spec, check);
     let mut policy = RoutePolicy::default();
     policy.access.any_of = access::any_of(&spec, check);
@@ -171,6 +171,7 @@ fn declared(spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     policy.settings.has_nginx_cors =
         check.choice("spec.corsHandling", spec.cors_handling.as_deref(), &types::CORS_HANDLING);
     policy.settings.uses_unverified_tls = spec.backend.unverified_tls;
+    policy.settings.standby = spec.backend.standby.take().map(|items| backend::standbys(items, check));
     policy.settings.hidden_errors = spec.hide_errors.map(|item| responses::hidden_errors(&item, check));
     policy.targets = targets::targets(spec.target_refs, check);
     changes::check_targets(&policy, check);

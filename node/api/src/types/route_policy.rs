@@ -72,6 +72,8 @@ pub(crate) const RATE_SCOPES: [(&str, bool); 2] = [("Cluster", false), ("Peer", 
 /// Each with whether excess requests are admitted.
 pub(crate) const RATE_MODES: [(&str, bool); 2] = [("Enforce", false), ("Count", true)];
 pub(crate) const CODINGS: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
+pub(crate) const MAX_STANDBYS: usize = 4;
+pub(crate) const STANDBY_KINDS: [&str; 3] = ["Service", "XBackend", "ServiceImport"];
 pub(crate) const BALANCING_TYPES: [&str; 3] = ["LeastLoaded", "RoundRobin", "ConsistentHash"];
 /// Each with its variable in a template, or the prefix of that.
 pub(crate) const HASH_KEYS: [(&str, &str); 6] = [
@@ -354,7 +356,18 @@ crd_structs! {
         ejection: Ejection,
         /// The most concurrent requests from one peer to one endpoint. 0 disables the limit.
         max_requests_per_endpoint: Option<i64> => [within(REQUESTS_PER_ENDPOINT)],
+        /// The backends that get a request if its own backend cannot, in order. Each must be in the rule with weight 0.
+        standby: Option<Vec<Standby>> => [max_items(MAX_STANDBYS)],
     }
+
+    struct Standby {
+        /// The kind of the backend. The default is Service.
+        kind: Option<String> => [one_of(&STANDBY_KINDS)],
+        /// The name of the backend.
+        name: String => [text(MAX_NAME)],
+        /// The namespace of the backend. It is needed only if a rule has this name in several namespaces.
+        namespace: Option<String> => [text(MAX_LABEL)],
+    } => [required(&["name"])]
 
     struct LoadBalancing {
         /// The algorithm.

@@ -23,6 +23,7 @@ mod raw;
 mod reader;
 pub mod release_specs;
 mod retry_after;
+pub mod sleep;
 mod source;
 pub mod startup_taint;
 pub mod status;

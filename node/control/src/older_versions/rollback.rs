@@ -20,23 +20,30 @@ pub(crate) enum Marker {
     AccessRules,
     /// Excludes 0.3.0 too.
     EdgeConditions,
+    /// Excludes 0.3.0, which would close the routes that have a standby, and wake no workload.
+    StandbyOrSleep,
 }
 
 /// The word that follows the epoch for each marker.
-const WORDS: [(Marker, &str); 3] = [
+const WORDS: [(Marker, &str); 4] = [
     (Marker::RoutePolicies, "needs-route-policies"),
     (Marker::AccessRules, "needs-access-rules"),
     (Marker::EdgeConditions, "needs-edge-conditions"),
+    (Marker::StandbyOrSleep, "needs-standby-or-sleep"),
 ];
 
 /// Follows the marker, because older versions quote the text in their logs and advise deleting it.
 const WARNING: &str =
     "(older versions would serve restricted routes open; see docs/guides/upgrade.md before removing this)";
 
+const STANDBY_WARNING: &str = "(older versions would close routes with a standby, wake no workload, and may serve \
+                               restricted routes open; see docs/guides/upgrade.md before removing this)";
+
 /// The text that stores an epoch.
 pub(crate) fn format_epoch(epoch: u64, marker: Marker) -> String {
     let word = WORDS.iter().find(|(known, _)| *known == marker);
-    word.map_or_else(|| epoch.to_string(), |(_, word)| format!("{epoch} {word} {WARNING}"))
+    let warning = if marker == Marker::StandbyOrSleep { STANDBY_WARNING } else { WARNING };
+    word.map_or_else(|| epoch.to_string(), |(_, word)| format!("{epoch} {word} {warning}"))
 }
 
 /// Reads an epoch and its marker. Returns `None` for anything else, such as the marker of a later version.
@@ -63,6 +70,8 @@ pub(crate) struct NewRestrictions {
     extended: BTreeSet<ObjectRef>,
     /// The AuthorizationPolicies with a condition or a target that 0.3.0 lacks.
     with_edge_conditions: BTreeSet<ObjectRef>,
+    /// The RoutePolicies with `backend.standby`.
+    with_standby: BTreeSet<ObjectRef>,
 }
 
 impl NewRestrictions {
@@ -78,6 +87,8 @@ impl NewRestrictions {
             self.with_edge_conditions.remove(object);
             self.with_edge_conditions
                 .extend(now.as_ref().filter(|now| has_edge_conditions(now)).map(|_| object.clone()));
+            self.with_standby.remove(object);
+            self.with_standby.extend(now.as_ref().filter(|now| has_standby(now)).map(|_| object.clone()));
             let is_attached = match now.as_ref().map(|now| &now.spec) {
                 Some(Spec::Gateway(gateway)) => has_filters(&gateway.listeners),
                 Some(Spec::ListenerSet(set)) => has_filters(&set.listeners),
@@ -97,6 +108,9 @@ impl NewRestrictions {
             if is_attached {
                 self.attached.insert(object.clone());
             }
+        }
+        if !self.with_standby.is_empty() {
+            return Marker::StandbyOrSleep;
         }
         if !self.with_edge_conditions.is_empty() {
             return Marker::EdgeConditions;
@@ -119,6 +133,10 @@ fn has_restriction_of_0_3(object: &Object) -> bool {
         Spec::AuthorizationPolicy(declared) => !declared.policy.needs.is_empty(),
         _ => false,
     }
+}
+
+fn has_standby(object: &Object) -> bool {
+    matches!(&object.spec, Spec::RoutePolicy(policy) if policy.settings.standby.is_some())
 }
 
 fn has_edge_conditions(object: &Object) -> bool {

@@ -151,7 +151,7 @@ impl EndpointState {
     }
 
     /// Requests ever sent; wraps.
-    pub(super) fn begun(&self) -> u32 {
+    pub(crate) fn begun(&self) -> u32 {
         self.begun.load(Relaxed)
     }
 

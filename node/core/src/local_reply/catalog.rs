@@ -95,6 +95,13 @@ pub const NO_ENDPOINTS: LocalReply = LocalReply::error(
     "the backend Service has no ready endpoint; nothing was sent to the backend, so it is safe to retry",
 );
 
+/// The request has waited for an endpoint for as long as the Service allows.
+pub const WAIT_EXPIRED: LocalReply = LocalReply::error(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "wait_expired",
+    "no endpoint accepted the request within the Service's wait-for-endpoints; it was not sent, so it is safe to retry",
+);
+
 /// DNS has no address for a backend outside the cluster.
 pub const UNRESOLVED: LocalReply = LocalReply::error(
     StatusCode::SERVICE_UNAVAILABLE,

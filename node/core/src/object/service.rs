@@ -1,8 +1,10 @@
 //! Services and pods as declared.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use crate::intent::ServicePort;
+use crate::sleep::SleepState;
 use crate::snapshot::{
     NamedPort, OutboundExclusion, ServiceExposure, ServiceSelector, SessionAffinity, TrafficDistribution, Transport,
 };
@@ -33,6 +35,10 @@ pub struct Service {
     pub exposure: ServiceExposure,
     /// `spec.selector`, with the target ports.
     pub selector: Option<ServiceSelector>,
+    /// Annotation `meshgate.dev/wait-for-endpoints`: how long traffic waits for an endpoint.
+    pub endpoint_wait: Option<Duration>,
+    /// The state of its workloads, if one of them may sleep. The leader sets it, not the Service's author.
+    pub sleep: Option<SleepState>,
 }
 
 /// A Pod's identity and addresses.

@@ -3,8 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::sanitize::Cidr;
+use crate::sleep::SleepState;
 use crate::snapshot::{
     ForeignPolicy, OutboundExclusion, RetryConstraint, ServiceExposure, ServicePort, ServiceSelector, SessionAffinity,
     TrafficDistribution, Workload,
@@ -36,6 +38,10 @@ pub struct Service {
     pub http_ports: BTreeSet<u16>,
     /// The ALPN protocol ID of each TCP port whose `appProtocol` says more than [`ServicePort::app`].
     pub alpn_protocols: BTreeMap<u16, String>,
+    /// How long traffic waits for an endpoint, if it does.
+    pub endpoint_wait: Option<Duration>,
+    /// The state of its workloads, if one of them may sleep.
+    pub sleep: Option<SleepState>,
 }
 
 /// A pod. Its namespace and name are in its key.

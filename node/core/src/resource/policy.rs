@@ -8,7 +8,7 @@ use http::{HeaderName, HeaderValue};
 use crate::snapshot::{
     self, AccessRules, AuthorizationRules, AuthorizationTarget, BackendSettings, BodyChanges, CompressionSettings,
     CookieAttributes, ErrorPage, Filter, HeaderTemplate, HiddenErrors, Key, KeySource, ProviderEndpoints,
-    RetrySettings, Timeouts, UrlChange,
+    RetrySettings, Standby, Timeouts, UrlChange,
 };
 
 /// A RoutePolicy with its references resolved.
@@ -93,6 +93,8 @@ pub struct PolicySettings {
     pub has_nginx_cors: Option<bool>,
     /// `backend.unverifiedTLS`.
     pub uses_unverified_tls: Option<bool>,
+    /// `backend.standby`.
+    pub standby: Option<Vec<Standby>>,
     /// `hideErrors`.
     pub hidden_errors: Option<HiddenErrors>,
 }

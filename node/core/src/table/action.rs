@@ -118,7 +118,8 @@ impl Action {
         })
     }
 
-    fn settings(&self) -> Option<&MergedSettings> {
+    #[inline]
+    pub(super) fn settings(&self) -> Option<&MergedSettings> {
         self.policies.as_deref().map(AppliedPolicies::merged)
     }
 

@@ -56,6 +56,7 @@ mod trailers;
 mod underscores;
 mod update;
 mod verdict;
+mod waiting;
 mod zones;
 
 use std::collections::BTreeMap;
@@ -109,12 +110,14 @@ use route::CompiledRoute;
 pub use route_policies::PortCheck;
 use service::Services;
 pub use service_gateways::GatewaysByService;
+pub(crate) use setting_text::duration as duration_text;
 pub use settings::{MergedSettings, SettingLine};
 use shared::SharedMap;
 pub use spare::DEFAULT_BACKEND_HOST;
 pub use topology::Locality;
 pub use trailers::TrailerRules;
 pub use verdict::{Denial, PolicyVerdict};
+pub use waiting::ServiceUse;
 
 pub use tls::{covers_name, server_name};
 

@@ -1,7 +1,7 @@
 //! Services with their endpoints merged from EndpointSlices, and an index of the same endpoints by node.
 //!
 //! Endpoint eligibility follows kube-proxy: the ready endpoints or, if there are none, those that are terminating but
-//! still serving.
+//! still serving. The traffic of a Service that waits for endpoints gets only ready ones.
 
 mod update;
 
@@ -32,6 +32,8 @@ pub(super) struct Services {
     /// The number of addresses on nodes that have each IP. Only outside hosts need it, so it is built on first use and
     /// kept up to date from then on.
     node_ips: OnceLock<SharedMap<IpAddr, u32>>,
+    /// The Services with a workload that may sleep.
+    pub(super) may_sleep: SharedMap<Key, ()>,
     /// The zones in the labels of Nodes.
     pub(super) node_zones: SharedMap<Arc<str>, Arc<str>>,
     /// The configured location of this peer.
@@ -129,9 +131,30 @@ impl Services {
         listed.unwrap_or_default()
     }
 
+    /// A Service as it was published.
+    pub(super) fn resource(&self, service: &Key) -> Option<&resource::Service> {
+        self.entries.get(service)?.service.as_deref()
+    }
+
+    /// The live states of all endpoints of a Service, ready or not.
+    pub(super) fn states(&self, service: &Key) -> impl Iterator<Item = &Arc<EndpointState>> {
+        let slices = self.entries.get(service).into_iter().flat_map(|entry| &entry.slices);
+        let listed = slices.flat_map(|(_, slice)| {
+            slice.pods.iter().flat_map(|pod| slice.ports.iter().map(move |(_, port)| (pod, *port)))
+        });
+        listed.filter_map(|(pod, port)| {
+            self.state_at(pod.node.as_deref().unwrap_or_default(), SocketAddr::new(pod.address, port))
+        })
+    }
+
+    /// The live state of an address on a node.
+    pub(super) fn state_at(&self, node: &str, address: SocketAddr) -> Option<&Arc<EndpointState>> {
+        Some(&self.nodes.get(node)?.get(&at(address))?.state)
+    }
+
     /// The ALPN protocol ID that a Service declares for a port.
     pub(super) fn alpn_protocol(&self, service: &Key, port: u16) -> Option<&str> {
-        self.entries.get(service)?.service.as_deref()?.alpn_protocols.get(&port).map(String::as_str)
+        self.resource(service)?.alpn_protocols.get(&port).map(String::as_str)
     }
 
     /// The cluster addresses of a Service.

@@ -45,7 +45,7 @@ pub(super) fn list(items: impl IntoIterator<Item = impl Display>) -> String {
 }
 
 /// In the largest unit that is exact. Zero turns a setting off.
-pub(super) fn duration(duration: Duration) -> String {
+pub(crate) fn duration(duration: Duration) -> String {
     match duration.as_secs() {
         _ if duration.is_zero() => "none".to_owned(),
         _ if duration.subsec_nanos() > 0 => format!("{}ms", duration.as_millis()),

@@ -9,7 +9,7 @@ use super::setting_text::{balancing, duration, header_value, health_check, list,
 use crate::resource::PolicySettings;
 use crate::snapshot::{
     Balancing, BodyChanges, Coding, CookieAttributes, Filter, HeaderTemplate, HealthCheck, HiddenErrors, Key, Retry,
-    RetrySettings, Timeouts, UrlChange,
+    RetrySettings, Standby, Timeouts, UrlChange,
 };
 
 /// The default of `retry.attempts`, as for an HTTPRoute.
@@ -62,6 +62,7 @@ settings! {
     "underscoresInHeaders" => keeps_underscores: bool = settings.keeps_underscores, plain;
     "corsHandling" => has_nginx_cors: bool = settings.has_nginx_cors, cors_handling;
     "backend.unverifiedTLS" => uses_unverified_tls: bool = settings.uses_unverified_tls, plain;
+    "backend.standby" => standby: Vec<Standby> = settings.standby, list;
     "timeouts.request" => request_timeout: Duration = settings.timeouts.request, duration;
     "timeouts.backendRequest" => backend_request_timeout: Duration = settings.timeouts.backend_request, duration;
     "timeouts.idle" => idle_timeout: Duration = settings.timeouts.idle, duration;
@@ -158,6 +159,11 @@ impl MergedSettings {
         let origin = (name, policy.cloned());
         self.origins.retain(|known| *known != origin);
         self.origins.push(origin);
+    }
+
+    /// The policy whose value a setting has.
+    pub(super) fn source(&self, setting: &str) -> Option<&Key> {
+        self.origins.iter().rev().find(|(name, _)| name == setting)?.1.as_ref()
     }
 
     /// The name of each setting, once for each policy that sets it.

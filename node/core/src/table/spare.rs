@@ -1,4 +1,5 @@
-//! The backends that respond in place of others: a rule's fallback and error pages, and a class's default backend.
+//! The backends that respond in place of others: a rule's standbys, fallback and error pages, and a class's default
+//! backend.
 
 use http::HeaderMap;
 use http::header::CONTENT_TYPE;
@@ -7,12 +8,30 @@ use super::gateway::ListenerEntry;
 use super::path::Candidate;
 use super::{Action, RequestHead, ServicePort, Table};
 use crate::local_reply::{self, LocalReply};
-use crate::snapshot::{AppProtocol, Backend, BackendTarget, ErrorBackend, ErrorPages, Filter, Key};
+use crate::snapshot::{AppProtocol, Backend, BackendTarget, ErrorBackend, ErrorPages, Filter, Key, Standby};
 
 /// The host of the route that holds a class's default backend. No Ingress can have it, because it is no DNS name.
 pub const DEFAULT_BACKEND_HOST: &str = "_";
 
 impl Action {
+    /// Whether the rule has a [standby](Self::standbys).
+    #[inline]
+    pub fn has_standby(&self) -> bool {
+        self.settings().is_some_and(|settings| settings.standby.is_some()) && self.standbys().next().is_some()
+    }
+
+    /// The backends that serve only while the chosen one cannot, with their indexes, in the order in which they are tried.
+    pub fn standbys(&self) -> impl Iterator<Item = (usize, &Backend)> {
+        let named = self.settings().and_then(|settings| settings.standby.as_deref()).unwrap_or_default();
+        named.iter().filter_map(|standby| self.standby(standby))
+    }
+
+    /// The backend that an entry of `backend.standby` names. Its weight must be 0, and it must not be an Ingress's canary.
+    pub(super) fn standby(&self, standby: &Standby) -> Option<(usize, &Backend)> {
+        let mut backends = self.backends.iter().enumerate().filter(|_| !self.ingress.has_canary);
+        backends.find(|(_, backend)| backend.weight == 0 && standby.names(&backend.target))
+    }
+
     /// The error pages, in order of preference.
     pub fn error_pages(&self) -> impl Iterator<Item = &ErrorPages> {
         self.filters.iter().filter_map(|filter| match filter {

@@ -51,6 +51,7 @@ pub use policy::authorization::UNKNOWN_POD_GRACE;
 pub use request::{handle, refuse};
 pub(crate) use request::{refuse_input, short};
 pub use state::authentication::Authentication;
+pub use state::availability::{Availability, StandbyUse};
 pub use state::caller::Caller;
 pub use state::client_certificate::{ForwardedCertificate, PresentedChain};
 pub use state::clock::Clock;

@@ -109,7 +109,8 @@ pub(super) async fn list(
             let always = backend.routed || !request.service.is_empty();
             listing.insert((info.backend.clone(), info.address.clone()), (info, always));
         }
-        if backend.routed && backend.endpoints.is_empty() {
+        let waits = applied.table.endpoint_wait(&backend.service).is_some();
+        if backend.routed && backend.endpoints.is_empty() && !waits {
             empty_backends.push(backend.name);
         }
     }

@@ -1,7 +1,7 @@
 //! The settings of a RoutePolicy that travel as extensions.
 
 use meshgate_core::resource::PolicySettings;
-use meshgate_core::snapshot::{BodyChanges, HeaderTemplate, HiddenErrors, TextReplacement, UrlChange};
+use meshgate_core::snapshot::{BodyChanges, HeaderTemplate, HiddenErrors, Standby, TextReplacement, UrlChange};
 use prost::Message;
 
 use super::cookie_attributes::{self, CookieMessage};
@@ -36,6 +36,24 @@ pub(super) struct SettingsMessage {
     hidden_errors: Option<ErrorsMessage>,
     #[prost(bool, optional, tag = "14")]
     keeps_underscores: Option<bool>,
+    #[prost(message, optional, tag = "15")]
+    standby: Option<StandbysMessage>,
+}
+
+#[derive(Message)]
+struct StandbysMessage {
+    #[prost(message, repeated, tag = "1")]
+    all: Vec<StandbyMessage>,
+}
+
+#[derive(Message)]
+struct StandbyMessage {
+    #[prost(string, tag = "1")]
+    kind: String,
+    #[prost(string, optional, tag = "2")]
+    namespace: Option<String>,
+    #[prost(string, tag = "3")]
+    name: String,
 }
 
 #[derive(Message)]
@@ -103,7 +121,9 @@ pub(super) fn encode(settings: &PolicySettings) -> SettingsMessage {
         only_first: it.only_first,
         types: it.types,
     };
+    let standby = |it: Standby| StandbyMessage { kind: it.kind, namespace: it.namespace, name: it.name };
     SettingsMessage {
+        standby: settings.standby.clone().map(|all| StandbysMessage { all: all.into_iter().map(standby).collect() }),
         request_buffering: settings.request_buffering,
         session_cookie: settings.session_cookie.clone().map(cookie_attributes::encode),
         rewrite: settings.rewrite.clone().map(url),
@@ -129,6 +149,8 @@ pub(super) fn encode(settings: &PolicySettings) -> SettingsMessage {
 
 pub(super) fn decode(message: SettingsMessage, settings: &mut PolicySettings) {
     let header = |it: HeaderMessage| HeaderTemplate::new(it.name, it.template);
+    let standby = |it: StandbyMessage| Standby::new(it.kind, it.namespace, it.name);
+    settings.standby = message.standby.map(|list| list.all.into_iter().map(standby).collect());
     settings.request_buffering = message.request_buffering;
     settings.session_cookie = message.session_cookie.map(cookie_attributes::decode);
     settings.rewrite = message.rewrite.map(decode_url);

@@ -5,8 +5,10 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use meshgate_core::resource::{GatewayOptions, Pod, Resource};
+use meshgate_core::sleep::SleepState;
 use meshgate_core::snapshot::{ClassDefault, ForeignPolicy, Kind, MovedHosts, RemovedNode};
 use meshgate_proto::snapshot as pb;
 use prost::Message;
@@ -69,6 +71,11 @@ struct ExtensionsMessage {
     http_ports: Vec<u32>,
     #[prost(btree_map = "uint32, string", tag = "47")]
     alpn_protocols: BTreeMap<u32, String>,
+    #[prost(uint64, optional, tag = "54")]
+    endpoint_wait_millis: Option<u64>,
+    /// The position in [`SleepState::ALL`].
+    #[prost(uint32, optional, tag = "55")]
+    sleep: Option<u32>,
     #[prost(bool, tag = "14")]
     has_foreign_policy: bool,
     #[prost(bool, tag = "15")]
@@ -156,6 +163,8 @@ fn encode(resource: &Resource) -> ExtensionsMessage {
             message.exposure = service.exposure.as_deref().map(exposure::encode).and_then(unless_empty);
             message.pods = service.selector.as_deref().map(service_selector::encode);
             message.http_ports = service.http_ports.iter().copied().map(u32::from).collect();
+            message.endpoint_wait_millis = service.endpoint_wait.map(|wait| wait.as_millis() as u64);
+            message.sleep = SleepState::ALL.iter().position(|it| Some(*it) == service.sleep).map(|at| at as u32);
             message.alpn_protocols =
                 service.alpn_protocols.iter().map(|(port, id)| (u32::from(*port), id.clone())).collect();
         }
@@ -210,6 +219,8 @@ pub(super) fn read(kind: Kind, value: &[u8], resource: &mut Resource) -> Decoded
             service.exposure = message.exposure.map(exposure::decode).transpose()?.map(Box::new);
             service.selector = message.pods.map(service_selector::decode).transpose()?.map(Box::new);
             service.http_ports = message.http_ports.into_iter().filter_map(|port| port.try_into().ok()).collect();
+            service.endpoint_wait = message.endpoint_wait_millis.map(Duration::from_millis);
+            service.sleep = message.sleep.and_then(|at| SleepState::ALL.get(at as usize)).copied();
             let protocols = message.alpn_protocols.into_iter();
             service.alpn_protocols = protocols.filter_map(|(port, id)| Some((u16::try_from(port).ok()?, id))).collect();
         }

@@ -37,7 +37,7 @@ pub(super) fn findings(objects: &Objects<'_>, routes: &[&Object]) -> Vec<Finding
         let (i, port) =
             service.ports.iter().enumerate().find(|(_, port)| port.protocol == *protocol && is_wanted(port))?;
         let slices = slices.get(&(&*name.namespace, &*name.name)).map(Vec::as_slice).unwrap_or_default();
-        problem(name, i, port, slices).filter(|_| service.external_name.is_none())
+        problem(name, i, port, slices).filter(|_| service.external_name.is_none() && service.endpoint_wait.is_none())
     };
     let findings: BTreeSet<Finding> = used.iter().filter_map(finding).collect();
     findings.into_iter().collect()

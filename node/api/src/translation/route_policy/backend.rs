@@ -1,15 +1,15 @@
-//! The `backend` of a RoutePolicy: load balancing, slow start, health checks, ejection and concurrency.
+//! The `backend` of a RoutePolicy: load balancing, slow start, health checks, ejection, concurrency and standbys.
 
 use std::time::Duration;
 
-use meshgate_core::snapshot::{BackendSettings, Balancing, HealthCheck};
+use meshgate_core::snapshot::{BackendSettings, Balancing, HealthCheck, Standby};
 use meshgate_core::template::Template;
 
 use super::fields::{self, HOST, LOCAL_TARGET};
 use crate::translation::check::Checker;
 use crate::translation::code;
 use crate::translation::duration::bounded;
-use crate::translation::pattern::StringConstraints;
+use crate::translation::pattern::{self, StringConstraints};
 use crate::translation::spelling::is_close;
 use crate::types::route_policy::{self as types, HashKey, LoadBalancing};
 
@@ -48,6 +48,20 @@ pub(super) fn settings(item: types::Backend, check: &mut Checker) -> BackendSett
             types::REQUESTS_PER_ENDPOINT,
         ),
     }
+}
+
+pub(super) fn standbys(items: Vec<types::Standby>, check: &mut Checker) -> Vec<Standby> {
+    check.count("spec.backend.standby", items.len(), 0, types::MAX_STANDBYS);
+    let kinds = types::STANDBY_KINDS.map(|kind| (kind, kind));
+    let mut standbys = Vec::new();
+    for (index, item) in items.into_iter().enumerate() {
+        let at = format!("spec.backend.standby[{index}]");
+        let kind = check.choice(&format!("{at}.kind"), item.kind.as_deref(), &kinds).unwrap_or("Service");
+        check.text(&format!("{at}.name"), &item.name, &pattern::OBJECT_NAME);
+        check.optional(&format!("{at}.namespace"), item.namespace.as_deref(), &pattern::LABEL);
+        standbys.push(Standby::new(kind.to_owned(), item.namespace, item.name));
+    }
+    standbys
 }
 
 fn balancing(at: &str, item: LoadBalancing, check: &mut Checker) -> Option<Balancing> {

@@ -16,6 +16,7 @@ impl Table {
             BypassKind::CancelledException => codes::EXCEPTION_CANCELLED,
             BypassKind::NoPod => codes::AUTHORIZATION_UNUSED,
             BypassKind::WrongPort => codes::DENY_PORT_UNUSED,
+            BypassKind::UnknownStandby => codes::STANDBY_UNKNOWN,
             BypassKind::PodAddress => codes::PODS_NOT_STRICT,
         };
         let unserved = self.moved_hosts_without_routes().map(|(class, gateway, host)| {

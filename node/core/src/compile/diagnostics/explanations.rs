@@ -249,4 +249,16 @@ const OTHER_CRATES: &[Explanation] = &[
         "The mesh uses 98 % or more of a [limit](limits.md#a-growing-cluster), and `meshctl doctor` fails. The last \
          good configuration keeps serving, but further nodes or objects are left out.",
     ),
+    Explanation::new(
+        "MG0515",
+        WARNING,
+        "Requests of a route go to a [standby](../guides/failover.md), because their own backend cannot serve. Repair \
+         that backend. The finding ends soon after the last such request.",
+    ),
+    Explanation::new(
+        "MG0516",
+        WARNING,
+        "A workload has the label `meshgate.dev/sleep-after`, but cannot [sleep](../guides/scale-to-zero.md), so it \
+         stays awake. Correct the field that the message names.",
+    ),
 ];

@@ -31,6 +31,8 @@ pub(crate) fn service(
         internal_local: declared.internal_local,
         cluster_ips: declared.cluster_ips.clone(),
         retry,
+        endpoint_wait: declared.endpoint_wait,
+        sleep: declared.sleep,
         alpn_protocols: declared.ports.iter().filter_map(|it| Some((it.port, alpn_protocol(it)?.to_owned()))).collect(),
         ..Default::default()
     }

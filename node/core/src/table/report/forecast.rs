@@ -7,6 +7,7 @@ use std::net::IpAddr;
 use http::header::CONTENT_LENGTH;
 use http::{HeaderMap, StatusCode, request};
 
+use super::standbys::after_move;
 use crate::admission::{
     ErrorResponse, Need, Page, Phase, Progress, Request, Run, check_unrouted, denied, why_not_exempt,
 };
@@ -325,11 +326,20 @@ impl<'a> Prediction<'a> {
         let action = self.request.matched.action;
         let parts = self.parts.clone();
         let path = self.path.clone();
-        let mut results = Vec::new();
-        for (index, backend) in action.backends.iter().enumerate().filter(|(_, backend)| backend.weight > 0) {
-            results.push((backend, self.send(index, backend)));
+        let mut send = |(index, backend)| {
+            let result = self.send(index, backend);
             self.parts.clone_from(&parts);
             self.path.clone_from(&path);
+            (backend, result)
+        };
+        let standbys = Vec::from_iter(action.standbys().map(&mut send));
+        let weighted = action.backends.iter().enumerate().filter(|(_, backend)| backend.weight > 0).map(send);
+        let results = Vec::from_iter(weighted.map(|(backend, result)| (backend, after_move(result, &standbys))));
+        for (standby, result) in &standbys {
+            let Some(reply) = result.clone().err().filter(|it| it.reason != local_reply::NO_ENDPOINTS.reason) else {
+                continue;
+            };
+            self.may_get(reply, format!("if it moves to the standby {}", standby.target.reference()));
         }
         let (_, heaviest) = results.iter().max_by_key(|(backend, _)| backend.weight).ok_or(local_reply::NO_BACKEND)?;
         let result = if results.iter().any(|(_, result)| result.is_ok()) { Ok(()) } else { heaviest.clone() };
@@ -405,7 +415,9 @@ impl<'a> Prediction<'a> {
             return Err(local_reply::BACKEND_UNTRUSTED);
         }
         if port.endpoints.is_empty() {
-            return Err(local_reply::NO_ENDPOINTS);
+            let condition = request.table.end_of_wait(backend).ok_or(local_reply::NO_ENDPOINTS)?;
+            self.may_get(local_reply::WAIT_EXPIRED, condition);
+            return Ok(());
         }
         let denials: Vec<_> = port
             .endpoints

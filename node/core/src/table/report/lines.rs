@@ -55,9 +55,9 @@ pub(super) fn line(gateway: &Key, entry: &ListenerEntry, host: &HostPattern, can
         route: rule.route.clone(),
         rule: rule.number,
         rule_name: rule.name.as_deref().map(str::to_owned),
-        backends: backends(&rule.action.backends, BackendTarget::short_name),
+        backends: backends(&rule.action, BackendTarget::short_name),
         policies: policies(rule, BackendTarget::short_name),
-        qualified_backends: backends(&rule.action.backends, BackendTarget::reference),
+        qualified_backends: backends(&rule.action, BackendTarget::reference),
         qualified_policies: policies(rule, BackendTarget::reference),
         generation: rule.generation,
     }
@@ -104,11 +104,14 @@ fn condition(value: &Value, equal: char) -> String {
     }
 }
 
-fn backends(backends: &[Backend], name: fn(&BackendTarget) -> String) -> String {
+fn backends(action: &crate::table::Action, name: fn(&BackendTarget) -> String) -> String {
+    let backends = &action.backends;
     let total: u64 = backends.iter().map(|backend| u64::from(backend.weight)).sum();
     let one = |backend: &Backend| {
         let mut text = name(&backend.target);
-        if backends.len() > 1 {
+        if action.standbys().any(|(_, standby)| std::ptr::eq(standby, backend)) {
+            text.push_str(" standby");
+        } else if backends.len() > 1 {
             // Rounded to the nearest percent; writing to a String can't fail.
             let percent = (u64::from(backend.weight) * 200 + total) / (2 * total.max(1));
             let _ = write!(text, " {percent}%");

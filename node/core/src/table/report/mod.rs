@@ -16,6 +16,7 @@ mod policy_report;
 mod rewritten_paths;
 mod sending_node;
 mod served;
+mod standbys;
 mod targets;
 mod trace;
 mod trace_headers;

@@ -34,7 +34,8 @@ pub struct Trace<'a> {
     pub access: &'a [Statement],
     /// The merged settings of the rule's policies.
     pub settings: Vec<SettingLine>,
-    /// One for each backend that can be chosen, or a single one that ends before that choice. Never empty.
+    /// One for each backend that can be chosen and then for each standby, whose weight is 0, or a single one that ends
+    /// before that choice. Never empty.
     pub branches: Vec<Branch<'a>>,
 }
 
@@ -152,6 +153,7 @@ impl<'a> RoutedRequest<'a> {
         let (guards, exempting) = self.guards(&prediction, tracer.is_challenge);
         let mut branches = Vec::new();
         let backends = action.backends.iter().enumerate().filter(|(_, backend)| backend.weight > 0);
+        let backends = backends.chain(action.standbys());
         for (index, backend) in backends.filter(|_| admitted.is_ok()) {
             let mut prediction = prediction.clone();
             let mut tracer = tracer.clone();

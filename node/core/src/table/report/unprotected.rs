@@ -51,6 +51,8 @@ pub(crate) enum BypassKind {
     LockedOut,
     /// One ALLOW rule allows what another leaves out.
     CancelledException,
+    /// No rule has a standby that a policy names.
+    UnknownStandby,
 }
 
 /// The matches that lead to one port of a Service.
@@ -82,6 +84,7 @@ impl Table {
         let mut found = self.pods_that_are_not_strict();
         let placements = self.placements();
         found.extend(self.ineffective_policies(&placements));
+        found.extend(super::standbys::unknown_standbys(&placements));
         let mut by_port: BTreeMap<Port<'_>, Approaches<'_, '_>> = BTreeMap::new();
         let placements = Vec::from_iter(
             placements.iter().filter(|it| !it.action().broken && !it.candidate.rule.route.kind.is_layer4()),

@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use super::{AddressEntry, EndpointsByPort, IpPort, ServiceEntry, Services, at, merge};
 use crate::collections::HashMap;
-use crate::resource::Resource;
+use crate::resource::{self, Resource};
+use crate::sleep::SleepState;
 use crate::snapshot::{self, AppProtocol, Key};
 use crate::table::pods::{Slice, SliceEndpoint};
 use crate::table::topology::{Locality, TopologyPreference};
@@ -75,6 +76,7 @@ impl Services {
                 }
                 Some(Resource::Service(service)) => {
                     next.change(key, |entry| entry.service = Some(Arc::clone(service)));
+                    next.may_sleep.set(key.clone(), service.sleep.map(drop));
                     dirty.insert(key.clone());
                 }
                 Some(_) => {}
@@ -82,6 +84,7 @@ impl Services {
                 None if next.entries.get(key).is_none() => {}
                 None => {
                     next.change(key, |entry| entry.service = None);
+                    next.may_sleep.remove(key);
                     dirty.insert(key.clone());
                 }
             }
@@ -210,7 +213,7 @@ impl Services {
         let Some(service) = entry.service.as_deref() else { return Vec::new() };
         let of = |port: &snapshot::ServicePort| {
             let all = merged.get(port.name.as_str()).map(Vec::as_slice).unwrap_or_default();
-            let (near, far) = TopologyPreference::of(service).split(&self.effective, eligible(all));
+            let (near, far) = TopologyPreference::of(service).split(&self.effective, eligible(service, all));
             let mut endpoints: Vec<Endpoint> = Vec::with_capacity(near.len() + far.len());
             endpoints.extend(near.iter().filter_map(|(address, endpoint)| self.endpoint(*address, endpoint)));
             let preferred = endpoints.len();
@@ -283,10 +286,13 @@ impl Services {
 
 /// The endpoints that may be picked.
 fn eligible<'m, 'r>(
+    service: &resource::Service,
     all: &'m [(SocketAddr, &'r SliceEndpoint)],
 ) -> impl Iterator<Item = &'m (SocketAddr, &'r SliceEndpoint)> {
-    let any_ready = all.iter().any(|(_, endpoint)| endpoint.ready);
-    all.iter().filter(move |(_, endpoint)| match any_ready {
+    let all = if service.sleep == Some(SleepState::Closing) { &[] } else { all };
+    // A pod that stops may break a request, so traffic that can wait for the next pod does.
+    let needs_ready = service.endpoint_wait.is_some() || all.iter().any(|(_, endpoint)| endpoint.ready);
+    all.iter().filter(move |(_, endpoint)| match needs_ready {
         true => endpoint.ready,
         false => endpoint.serving && endpoint.terminating,
     })

@@ -28,6 +28,7 @@ use meshgate_http::replay::FailureWatch;
 use meshgate_tunnel::StreamIdCell;
 
 use super::reason::{DENIED_BY_PEER, REVOKED};
+use super::state::availability::standbys::MoveCause;
 use super::state::context::{ConnectionInfo, LocalState};
 use super::state::limits::ConcurrencyPermit;
 use super::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, text};
@@ -69,6 +70,8 @@ pub(crate) struct Exchange {
     sent_bytes: u64,
     /// The index of the chosen backend.
     backend: Option<usize>,
+    /// Why the request has moved to a standby.
+    moved: Option<MoveCause>,
     /// The endpoint of the latest attempt.
     endpoint: Option<IpAddr>,
     /// The policy that has decided about it. Set only if it is logged or watched.
@@ -172,6 +175,7 @@ impl Exchange {
             retries: 0,
             sent_bytes: 0,
             backend: None,
+            moved: None,
             endpoint: None,
             policy: None,
             zones: None,
@@ -258,6 +262,17 @@ impl Exchange {
         if let Some(record) = &mut self.record {
             record.backend = Some(backend_name(backend));
         }
+    }
+
+    /// Records that the request starts again, with another backend.
+    pub(crate) fn record_move(&mut self, cause: Option<MoveCause>) {
+        (self.moved, self.read) = (cause, None);
+        self.tick();
+    }
+
+    /// Records a wait for an endpoint that began at `began`. It counts as time of the backend.
+    pub(crate) fn record_wait(&mut self, began: u64) {
+        self.upstream += self.tick().saturating_sub(began);
     }
 
     /// The counter for request body bytes. The first call allocates it, so call this only if there is a body.
@@ -448,7 +463,8 @@ impl Exchange {
             record.upstream_us = self.upstream / 1_000;
             record.retries = self.retries;
             record.via = self.via.map(Via::name);
-            self.local.context().access_log.write_selected(record, self.policy.take(), self.selection.take());
+            let log = &self.local.context().access_log;
+            log.write_selected(record, self.policy.take(), self.moved.map(MoveCause::name), self.selection.take());
         }
     }
 }

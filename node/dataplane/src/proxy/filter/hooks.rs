@@ -83,6 +83,18 @@ impl<'a> Hooks<'a> {
         Replay::new(body.body, retained).at_most(body.limit)
     }
 
+    /// The numbers of the response hooks, for [`Self::rewind`].
+    pub(super) fn position(&self) -> [usize; 2] {
+        [self.upstream_response.len(), self.response.len()]
+    }
+
+    /// Drops the body hooks, and the response hooks that were registered after `position`.
+    pub(super) fn rewind(&mut self, [upstream_response, response]: [usize; 2]) {
+        self.request_body.clear();
+        self.upstream_response.truncate(upstream_response);
+        self.response.truncate(response);
+    }
+
     /// The hooks for a backend's response.
     pub(crate) fn upstream_response(&self) -> &[ResponseHeadHook<'a>] {
         &self.upstream_response

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use http::{HeaderValue, Uri, header, request};
 use meshgate_core::sanitize::percent::escape;
-use meshgate_core::snapshot::{BackendTarget, Mirror, MirrorRequest, Timeouts};
+use meshgate_core::snapshot::{BackendTarget, Filter, Mirror, MirrorRequest, Timeouts};
 use meshgate_core::template::Variables;
 use meshgate_http::replay::{self, Replay};
 
@@ -19,7 +19,9 @@ use crate::proxy::upstream::retry::Purpose;
 use crate::proxy::upstream::subrequest::{SendOptions, Subrequest, discard, send};
 
 pub(super) fn apply<'a>(mirror: &'a Mirror, request: &mut FilteredRequest<'a>) {
-    if mirror.samples(rand::random()) {
+    let is_of_rule =
+        || request.rule().iter().any(|it| matches!(it, Filter::Mirror(own) if std::ptr::eq::<Mirror>(own, mirror)));
+    if !(request.is_mirrored && is_of_rule()) && mirror.samples(rand::random()) {
         let routed = request.routed;
         let changes = mirror.request.as_deref().and_then(|wanted| Changes::of(wanted, &request.variables()));
         if changes.is_none() && mirror.request.is_some() {

@@ -7,6 +7,7 @@
 mod api_keys;
 pub(super) mod backend;
 mod basic_auth;
+mod checkpoint;
 mod client_certificate;
 mod compress;
 mod cors;
@@ -39,6 +40,7 @@ use super::exchange::response_body::ResponseBody;
 use super::local_reply::LocalReply;
 
 use backend::Choice;
+pub(super) use checkpoint::Checkpoint;
 pub(super) use credentials::remove_all as remove_all_credentials;
 pub(super) use default_headers::{REQUEST_ID, new_request_id};
 pub(super) use request::{FilteredRequest, Routed};

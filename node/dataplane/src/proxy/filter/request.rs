@@ -85,6 +85,8 @@ pub(crate) struct FilteredRequest<'a> {
     pub(super) passed_policies: &'a [AppliedPolicy],
     /// The request goes to the rule's fallback instead of the chosen backend.
     pub(super) uses_fallback: bool,
+    /// The rule's own mirrors have had their copy, because the request was sent to an earlier backend.
+    pub is_mirrored: bool,
     /// The path, if a filter has rewritten it.
     pub(super) rewritten_path: Option<String>,
     /// The query, if a filter has replaced it. Empty is none.
@@ -123,6 +125,7 @@ impl<'a> FilteredRequest<'a> {
             progress: Progress::default(),
             passed_policies: &[],
             uses_fallback: false,
+            is_mirrored: false,
             rewritten_path: None,
             rewritten_query: None,
             planned: None,

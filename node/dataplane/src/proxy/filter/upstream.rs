@@ -8,7 +8,7 @@ use meshgate_core::table::Matched;
 use super::request::FilteredRequest;
 
 /// What these filters have decided for one request.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct UpstreamSettings<'a> {
     /// How the endpoint is chosen; `None` is the least loaded.
     pub strategy: Option<Strategy>,

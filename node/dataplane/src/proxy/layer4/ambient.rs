@@ -42,7 +42,7 @@ impl Layer4Session {
         let (gateway, port) = service.unwrap_or_else(|| (Frontend::all(), dialled.port()));
         let info = SessionInfo { gateway, port, protocol, client, dialled, sni: None, tls_version: None };
         let mut session = Layer4Session::unrouted(local, info);
-        session.chosen.resolved = is_address.then(|| Arc::new(port_of(dialled)));
+        session.chosen.resolved = is_address.then(|| Arc::new(port_of(dialled, &local.table())));
         session.pod = Some(Arc::clone(pod));
         session.principal = principal(&session.view().table, local.context(), &session.info.gateway, client.ip());
         session
@@ -128,13 +128,14 @@ fn may_be_new(context: &ProxyContext, table: &Table, address: IpAddr) -> bool {
 }
 
 /// A port whose only endpoint is `address`.
-fn port_of(address: SocketAddr) -> ServicePort {
+fn port_of(address: SocketAddr, table: &Table) -> ServicePort {
+    let state = table.state_of_sleeper(address).cloned().unwrap_or_default();
     ServicePort {
         app: AppProtocol::default(),
         tls: None,
         proxy_protocol: false,
         affinity: SessionAffinity::None,
-        endpoints: vec![Endpoint { address, node: None, pod: None, id: 0, state: Arc::default(), ready_since: None }],
+        endpoints: vec![Endpoint { address, node: None, pod: None, id: 0, state, ready_since: None }],
         preferred: 1,
         retries: Arc::default(),
         retry: None,

@@ -24,6 +24,7 @@ use crate::proxy::policy::admitted::PassedRules;
 use crate::proxy::policy::authorization::{ActiveStream, Leg};
 use crate::proxy::policy::permits::Permit;
 use crate::proxy::reason::{DENIED_BY_PEER, LOW_MEMORY, STRICT_NO_TUNNEL};
+use crate::proxy::state::availability::waiters::EndpointWait;
 use crate::proxy::state::view::View;
 use crate::proxy::telemetry::backend_log::BackendId;
 use crate::proxy::telemetry::metrics::{OK, Via};
@@ -118,6 +119,7 @@ pub(super) struct Search {
     started: u64,
     /// An endpoint has neither accepted nor refused.
     lacks_response: bool,
+    wait: EndpointWait,
 }
 
 impl Layer4Session {
@@ -133,10 +135,14 @@ impl Layer4Session {
         }
         let mut search = self.begin_search();
         loop {
-            let next = self.next_candidate(&mut search).await?;
-            // In the kernel, a refusal by a leaving pod's rules would reach the client.
-            if may_pass && next.leg == Leg::OutOfPod && !self.local.pool.leaving().has_any([next.endpoint.address.ip()])
-            {
+            let next = match self.next_candidate(&mut search).await {
+                Ok(next) => next,
+                Err(error) => {
+                    Box::pin(self.wait_for_endpoint(&mut search, error)).await?;
+                    continue;
+                }
+            };
+            if may_pass && self.can_pass(&next) {
                 self.record_connected();
                 let to = next.endpoint.address;
                 let is_enrolled = self.local.table().mesh_mode(to.ip()).is_enrolled();
@@ -157,8 +163,42 @@ impl Layer4Session {
         }
     }
 
+    /// Whether the pod network can carry a connection. There, a refusal by a leaving or starting pod would reach the
+    /// client, and nothing would keep a workload awake.
+    fn can_pass(&self, Candidate { leg, endpoint, .. }: &Candidate) -> bool {
+        *leg == Leg::OutOfPod && !self.local.pool.leaving().has_any([endpoint.address.ip()]) && {
+            let table = self.local.table();
+            table.endpoint_wait(&self.chosen.service).is_none() && table.state_of_sleeper(endpoint.address).is_none()
+        }
+    }
+
+    /// Waits for an endpoint if the Service asks for that, and lets the search begin again.
+    async fn wait_for_endpoint(&self, search: &mut Search, error: ConnectError) -> Result<(), ConnectError> {
+        let (ConnectError::Failed(failure) | ConnectError::NoResponse(failure)) = error else { return Err(error) };
+        if self.chosen.resolved.is_some()
+            || !search.attempts.found_nobody(failure)
+            || self.is_outside_source_ranges(&self.local.table())
+        {
+            return Err(error);
+        }
+        let (context, port) = (self.local.context(), (self.chosen.service.clone(), self.chosen.port));
+        match search.wait.next_round(context, port, failure, None).await {
+            Ok(()) => {
+                *search = Search { wait: std::mem::take(&mut search.wait), ..self.begin_search() };
+                Ok(())
+            }
+            Err(end) if end == failure => Err(error),
+            Err(end) => Err(ConnectError::Failed(end)),
+        }
+    }
+
     pub(super) fn begin_search(&self) -> Search {
-        Search { attempts: Attempts::default(), started: self.local.context().clock.now(), lacks_response: false }
+        Search {
+            attempts: Attempts::default(),
+            started: self.local.context().clock.now(),
+            lacks_response: false,
+            wait: EndpointWait::default(),
+        }
     }
 
     /// Finds the next endpoint that policies let the client reach. Each pick uses the current table.
@@ -204,7 +244,7 @@ impl Layer4Session {
             // may last for hours.
             peer_limit: u32::MAX,
             transport: self.info.protocol.transport(),
-            awaits_rollout: is_stream && self.chosen.resolved.is_none(),
+            awaits_rollout: is_stream && self.chosen.resolved.is_none() && !search.wait.has_begun(),
             awaits_unknown_pods: is_stream || self.pod.is_some(),
             ..Plan::new(self.local.context(), table, port, self.info.client.ip(), search.started)
         }

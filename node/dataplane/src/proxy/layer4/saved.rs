@@ -153,7 +153,8 @@ impl SavedSession {
         session.is_adopted = true;
         let table = local.table();
         let listed = session.port(&table).and_then(|port| port.endpoints.iter().find(|it| it.address == self.endpoint));
-        let state = listed.map(|endpoint| Arc::clone(&endpoint.state)).unwrap_or_default();
+        let state = listed.map(|endpoint| &endpoint.state).or_else(|| table.state_of_sleeper(self.endpoint));
+        let state = state.cloned().unwrap_or_default();
         let next = Candidate {
             in_flight: InFlight::new(&state),
             endpoint: Endpoint {

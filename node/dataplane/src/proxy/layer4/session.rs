@@ -388,6 +388,7 @@ impl SessionStats {
                 Box::new(self.record(local, info, gateway.clone())),
                 self.policy.take(),
                 None,
+                None,
             );
         }
         let (route, backend) = (std::mem::take(&mut self.route), std::mem::take(&mut self.backend));

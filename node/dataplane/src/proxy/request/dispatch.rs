@@ -3,25 +3,28 @@
 use http::{Response, request};
 use http_body::Body as _;
 use meshgate_core::snapshot::{AppProtocol, BackendTarget};
-use meshgate_core::table::ServicePort;
+use meshgate_core::table::{AdmittedTraffic, ServicePort};
 use meshgate_http::relay::Interim;
 use meshgate_http::replay::Replay;
 
-use super::buffering;
+use super::{buffering, standby};
 use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::exchange::{Exchange, grpc};
+use crate::proxy::filter::backend::Choice;
 use crate::proxy::filter::{self, FilteredRequest, Routed};
 use crate::proxy::local_reply::LocalReply;
 use crate::proxy::policy::admitted::Admitted;
+use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::session::StickySession;
 use crate::proxy::transport::upgrade;
 use crate::proxy::upstream::attempt::{Sender, ServiceTls};
 use crate::proxy::upstream::backend_policy::BackendPolicy;
 use crate::proxy::upstream::destination::{Destination, UNVERIFIED, upstream_tls};
+use crate::proxy::upstream::failure::Failure;
 use crate::proxy::upstream::first_attempt::FirstAttempt;
-use crate::proxy::upstream::forward::{Forward, forward, forward_late};
+use crate::proxy::upstream::forward::{Forward, Forwarded, Round, Unserved, forward, forward_late};
 use crate::proxy::upstream::retry::RetryPolicy;
 
 /// Chooses a backend, sends the request there and returns its response, or a local reply. `first` is the attempt
@@ -32,22 +35,52 @@ pub(super) async fn to_backend(
     mut exchange: Box<Exchange>,
     first: Option<Box<FirstAttempt<'_>>>,
 ) -> Response<ResponseBody> {
+    let context = request.routed.local.context();
+    exchange.hold_permit(request.permit.take());
+    if request.routed.matched.action.has_standby() {
+        return Box::pin(standby::serve(request, interim, exchange)).await;
+    }
+    let prepared = match prepare(request).await {
+        Ok(prepared) => prepared,
+        Err(reply) => return send_local_reply(context, exchange, &reply),
+    };
+    let sent = send(request, prepared, interim, exchange, first, Round::default()).await;
+    sent.unwrap_or_else(|unserved| unserved.reply(context))
+}
+
+/// A request that everything on the way to its backend has admitted.
+pub(super) struct Prepared<'a> {
+    choice: Choice<'a>,
+    sticky: Option<StickySession<'a>>,
+    /// The rules of the backend's own routes that it has passed.
+    passed: Vec<AdmittedTraffic>,
+}
+
+/// Chooses a backend, and runs the remaining filters and restrictions.
+#[inline]
+pub(super) async fn prepare<'a>(request: &mut FilteredRequest<'a>) -> Result<Prepared<'a>, LocalReply> {
+    let sticky = sticky_session(&request.routed, request.parts);
+    let choice = filter::prepare(request, sticky.as_ref().and_then(|sticky| sticky.session.as_ref())).await?;
+    let passed = filter::producer::pass(choice.target, request).await?;
+    Ok(Prepared { choice, sticky, passed })
+}
+
+/// Sends a request to its backend.
+#[inline]
+pub(super) async fn send<'a>(
+    request: &mut FilteredRequest<'a>,
+    Prepared { choice, sticky, passed }: Prepared<'a>,
+    interim: &Interim,
+    mut exchange: Box<Exchange>,
+    first: Option<Box<FirstAttempt<'_>>>,
+    round: Round,
+) -> Forwarded {
     let Routed { local, connection, view, matched, canonical, rpc, .. } = request.routed;
     let (context, action) = (local.context(), matched.action);
-    exchange.hold_permit(request.permit.take());
-    let sticky = sticky_session(&request.routed, request.parts);
-    let choice = match filter::prepare(request, sticky.as_ref().and_then(|sticky| sticky.session.as_ref())).await {
-        Ok(choice) => choice,
-        Err(reply) => return send_local_reply(context, exchange, &reply),
-    };
-    let passed = match filter::producer::pass(choice.target, request).await {
-        Ok(passed) => passed,
-        Err(reply) => return send_local_reply(context, exchange, &reply),
-    };
     exchange.record_backend(choice.index, choice.backend);
     let (secure, mut destination) = match find_destination(request.routed, choice.target, choice.port).await {
         Ok(found) => found,
-        Err(reply) => return send_local_reply(context, exchange, &reply),
+        Err(reply) => return without_destination(context, exchange, &reply),
     };
     sticky.iter().for_each(|sticky| destination.keep_session(&view.table, choice.target, sticky));
     let port = &*destination;
@@ -55,10 +88,11 @@ pub(super) async fn to_backend(
     let app = upstream_protocol(&request.routed, port);
     let is_buffered = match buffering::apply(request, &mut exchange, app).await {
         Ok(is_buffered) => is_buffered,
-        Err(reply) => return send_local_reply(context, exchange, &reply),
+        Err(reply) => return Ok(send_local_reply(context, exchange, &reply)),
     };
     let (web, body) = translate_grpc_web(app, request);
     let body = prepare_body(request, body, app, &mut exchange);
+    request.is_mirrored = true;
     let parts = &*request.parts;
     let timeouts = if rpc { grpc::timeouts(action.timeouts(), &parts.headers) } else { action.timeouts() };
     let admitted = Admitted { matched, canonical, by_producers: &passed, identity: &request.identity };
@@ -88,10 +122,23 @@ pub(super) async fn to_backend(
         policy: RetryPolicy::new(action.retry.as_deref()).or_failover(request.upstream.failover),
         body: request.routed.without_checked_trailers(&passed, body).asked_for(canonical.waits),
         parts,
+        round,
     };
-    let response =
-        if is_buffered { forward_late(&plan, exchange).await } else { forward(&plan, first, exchange).await };
-    if let Some(web) = web { web.translate_response(response) } else { response }
+    let sent = if is_buffered { forward_late(&plan, exchange).await } else { forward(&plan, first, exchange).await };
+    let Some(web) = web else { return sent };
+    match sent {
+        Err(unserved) if unserved.may_move && action.has_standby() => Err(unserved),
+        sent => Ok(web.translate_response(sent.unwrap_or_else(|unserved| unserved.reply(context)))),
+    }
+}
+
+/// A request may move on from a host without an address, but not from a mistake.
+#[cold]
+fn without_destination(context: &ProxyContext, exchange: Box<Exchange>, reply: &LocalReply) -> Forwarded {
+    if reply.reason == Failure::Unresolved.reply().reason {
+        return Err(Box::new(Unserved { exchange, failure: Failure::Unresolved, attempts: 0, may_move: true }));
+    }
+    Ok(send_local_reply(context, exchange, reply))
 }
 
 /// Runs the body hooks, and then restores the headers of an upgrade, so that a mirrored copy does not ask for one.
@@ -132,7 +179,7 @@ fn translate_grpc_web(app: AppProtocol, request: &mut FilteredRequest<'_>) -> (O
 
 /// The client's session, if the rule has session persistence. Until this peer has the key for session tokens, the rule
 /// is served without persistence.
-fn sticky_session<'a>(routed: &Routed<'a>, parts: &request::Parts) -> Option<StickySession<'a>> {
+pub(super) fn sticky_session<'a>(routed: &Routed<'a>, parts: &request::Parts) -> Option<StickySession<'a>> {
     let action = routed.matched.action;
     let of_backend = || {
         routed.gateway_plan.filter(|it| it.replaces_nginx()).and_then(|_| routed.view.table.session_of_backend(action))

@@ -104,8 +104,9 @@ async fn fetch(
         policy: RetryPolicy::new(None),
         parts: &parts,
         body: Replay::new(replay::empty(), &context.retained),
+        round: forward::Round::default(),
     };
-    forward::forward(&forward, None, exchange).await
+    forward::forward(&forward, None, exchange).await.unwrap_or_else(|unserved| unserved.reply(context))
 }
 
 /// The request's headers, and those that describe the error.

@@ -10,6 +10,7 @@ mod listener;
 mod policy_page;
 mod routed;
 pub(crate) mod short;
+mod standby;
 mod successor;
 
 use std::net::IpAddr;

@@ -96,6 +96,11 @@ pub struct ProxyContext {
 }
 
 impl ProxyContext {
+    /// The traffic that waits for an endpoint or moves to a standby.
+    pub fn availability(&self) -> &super::availability::Availability {
+        &self.metrics.availability
+    }
+
     /// The rules that have failed recently on this peer. `wanted` selects by route and generation. `missing` is empty if
     /// no rule was left out.
     pub fn route_failures(

@@ -75,6 +75,10 @@ struct Line {
     /// The policy whose rule allowed or denied the traffic, as `namespace/name`. If no rule matched, the first of those
     /// that select the pod or Gateway. A NetworkPolicy is named only if it denies.
     policy_name: Option<String>,
+    /// Why the request has moved to a standby: `no_endpoints`, `unresolved`, `unhealthy` or `unreachable`. Other lines
+    /// lack this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    standby: Option<&'static str>,
     #[serde(skip)]
     selection: Option<Box<Selection>>,
 }
@@ -311,14 +315,15 @@ impl AccessLog {
 
     /// Queues a line, or drops it if the queue is full.
     pub fn write(&self, record: Box<Record>) {
-        self.write_selected(record, None, None);
+        self.write_selected(record, None, None, None);
     }
 
-    /// Like [`AccessLog::write`], with the policy that has decided, and perhaps only some fields.
+    /// Like [`AccessLog::write`], with the policy that has decided and the cause of a move, and perhaps only some fields.
     pub(crate) fn write_selected(
         &self,
         record: Box<Record>,
         policy: Option<Arc<Key>>,
+        standby: Option<&'static str>,
         selection: Option<Box<Selection>>,
     ) {
         if self.filter.as_ref().is_some_and(|filter| !filter.matches(&record.outcome(), rand::random)) {
@@ -326,7 +331,7 @@ impl AccessLog {
         }
         let policy_name = policy.map(|policy| format!("{}/{}", policy.namespace, policy.name));
         if let Some(queue) = &self.queue
-            && queue.try_send(Message::Write(Line { record, policy_name, selection })).is_err()
+            && queue.try_send(Message::Write(Line { record, policy_name, standby, selection })).is_err()
         {
             self.dropped.fetch_add(1, Ordering::Relaxed);
         }
@@ -478,7 +483,7 @@ mod tests {
         for path in [('\0'..='\u{3000}').collect::<String>(), "\x7f".to_owned()] {
             let mut output = Vec::new();
             let record = Box::new(Record { path: path.clone(), ..*record() });
-            write_line(&mut output, &Line { record, selection: None, policy_name: None }).unwrap();
+            write_line(&mut output, &Line { record, selection: None, policy_name: None, standby: None }).unwrap();
             let line = String::from_utf8(output).unwrap();
             assert!(!line.strip_suffix('\n').unwrap().chars().any(needs_escape));
             assert_eq!(serde_json::from_str::<serde_json::Value>(&line).unwrap()["path"], path);

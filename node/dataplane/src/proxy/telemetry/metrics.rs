@@ -30,6 +30,7 @@ use super::route_failures::RouteFailures;
 use super::stream_metrics::StreamMetrics;
 use super::workload_metrics::WorkloadMetrics;
 
+use crate::proxy::state::availability::Availability;
 pub(crate) use bounded::{Bounded, Labels, OTHER, SeriesLimits};
 pub(crate) use client_limits::ClientLimit;
 use client_limits::ClientLimits;
@@ -218,6 +219,7 @@ pub struct ProxyMetrics {
     /// Logs backends that fail and recover.
     pub(crate) backends: Arc<BackendLog>,
     pub(crate) failures: RouteFailures,
+    pub(crate) availability: Availability,
     picked: [Counter; 4],
     total: Sums,
     /// See [`ProxyMetrics::group`].
@@ -326,6 +328,7 @@ impl ProxyMetrics {
             workloads: WorkloadMetrics::new(registry, &limits),
             client_limits: ClientLimits::new(registry),
             zones: ZoneMetrics::new(registry, &limits),
+            availability: Availability::new(registry, &limits),
             backends,
             total: Sums::default(),
             groups: Mutex::default(),

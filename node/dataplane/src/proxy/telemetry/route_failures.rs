@@ -32,7 +32,7 @@ const SWEEP_MS: u64 = 1_000;
 const INTENDED: [&str; 3] = [DIRECT_RESPONSE, "client_limited", "rate_limited"];
 
 /// The reasons of failures that new pods may have ended. With `ok`, the pod itself has sent the 5xx.
-const OF_PODS: [&str; 5] = [OK, "no_endpoints", "endpoints_refused", "all_refused", BROKEN];
+const OF_PODS: [&str; 6] = [OK, "no_endpoints", "wait_expired", "endpoints_refused", "all_refused", BROKEN];
 
 const BROKEN: &str = "upstream_broken";
 

@@ -76,6 +76,8 @@ pub(crate) struct Attempts {
     maybe_received: bool,
     /// Policies denied it at an endpoint. Unlike a refusal, that is no sign of a rollout.
     denied: bool,
+    /// An endpoint was left out because it is at a limit.
+    is_at_limit: bool,
     /// An endpoint has neither accepted nor refused.
     is_in_outage: bool,
     /// An endpoint's peer knows that the pod is terminating, and that another is ready.
@@ -119,6 +121,7 @@ impl Attempts {
                 return Next::Send(attempt, in_flight);
             }
             self.excluded.push(attempt.endpoint.address);
+            self.is_at_limit = true;
             self.failure.get_or_insert(Failure::EndpointLimit);
         }
     }
@@ -126,6 +129,13 @@ impl Attempts {
     /// The failure for a caller that cannot go on, because the body cannot be replayed or the backend is gone.
     pub(crate) fn give_up(&self, plan: &Plan<'_>) -> Failure {
         plan.body_failure().or(self.failure).unwrap_or(Failure::Broken(Fault::Connection))
+    }
+
+    /// Whether attempts that have ended with `failure` found nobody to accept. No pod has the request then, and neither a
+    /// policy nor a limit has kept it from one.
+    pub(crate) fn found_nobody(&self, failure: Failure) -> bool {
+        matches!(failure, Failure::NoEndpoints | Failure::Refused | Failure::Handshake)
+            && !(self.maybe_received || self.denied || self.is_at_limit)
     }
 
     /// The number of attempts so far.
@@ -191,6 +201,7 @@ impl Attempts {
 
     /// No endpoint is left. Waits if a newer table may soon bring one.
     fn wait_or_fail(&mut self, plan: &Plan<'_>, failure: Failure, now: u64) -> Next<'static> {
+        self.is_at_limit |= matches!(failure, Failure::Overloaded | Failure::EndpointLimit);
         let failure = *self.failure.get_or_insert(failure);
         if let Some(wait) = self.wait_out_outage(plan, now) {
             return wait;

@@ -23,11 +23,23 @@ const BUDGET_SPENT: LocalReply = LocalReply::error(
      have received the request",
 );
 
+const WAIT_LIMIT: LocalReply = LocalReply::error(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "wait_limit",
+    "too many requests are waiting for an endpoint already; nothing was sent to the backend, so it is safe to retry",
+);
+
 /// The final result of attempts that all failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Failure {
     /// The backend has no ready endpoint.
     NoEndpoints,
+    /// DNS has no address for the backend's host.
+    Unresolved,
+    /// No endpoint has accepted for as long as the Service lets traffic wait.
+    WaitExpired,
+    /// Too much traffic waits for endpoints already.
+    WaitLimit,
     /// Every endpoint is at this peer's limit of requests.
     Overloaded,
     /// Every endpoint is at a RoutePolicy's limit of requests.
@@ -59,6 +71,9 @@ impl Failure {
     pub(crate) fn reply(self) -> LocalReply {
         match self {
             Failure::NoEndpoints => local_reply::NO_ENDPOINTS,
+            Failure::Unresolved => local_reply::UNRESOLVED,
+            Failure::WaitExpired => local_reply::WAIT_EXPIRED,
+            Failure::WaitLimit => WAIT_LIMIT,
             Failure::Overloaded => local_reply::OVERLOADED,
             Failure::EndpointLimit => endpoint_limit_reply(),
             Failure::PeerOverloaded => local_reply::PEER_OVERLOADED,

@@ -1,6 +1,7 @@
 //! Forwards a client's request: makes the attempts that [`Attempts`] asks for, and prepares the response.
 
 mod cancellation;
+mod later_rounds;
 mod timeout;
 
 use std::ops::ControlFlow;
@@ -21,12 +22,10 @@ use meshgate_http::replay::Replay;
 use super::attempt::{Attempt, AttemptError, Sender};
 use super::attempts::{Attempts, Next, Outcome, Plan, Recorded, Timing, after};
 use super::backend_policy::BackendPolicy;
-use super::destination::{Destination, poll_newer_table};
-use super::failure::Failure;
+use super::destination::poll_newer_table;
 use super::first_attempt::FirstAttempt;
 use super::retry::RetryPolicy;
 use crate::proxy::exchange::framing::{self, Message};
-use crate::proxy::exchange::grpc::PodReset;
 use crate::proxy::exchange::reply::{VIA, send_local_reply};
 use crate::proxy::exchange::response_body::{BodyLimits, BodySource, Guards, ResponseBody};
 use crate::proxy::exchange::{Exchange, InFlight};
@@ -40,6 +39,8 @@ use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::pool::PooledBody;
 use crate::proxy::transport::upgrade;
 pub(super) use cancellation::CancellationGuard;
+pub(crate) use later_rounds::Unserved;
+use later_rounds::{Interrupted, continue_with, local_reply_after};
 
 pub(crate) use timeout::{DEFAULT_HEAD_TIMEOUT, positive};
 
@@ -89,59 +90,40 @@ pub(crate) struct Forward<'a> {
     pub parts: &'a request::Parts,
     /// The request's body.
     pub body: Replay,
+    /// What follows from earlier backends and rounds of attempts.
+    pub round: Round,
 }
 
-/// Forwards the request, beginning with the `first` attempt if that is chosen. Returns the backend's response, or a
-/// local reply.
+/// The circumstances of one round of attempts. The default is that of an ordinary request.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Round {
+    /// When it began, if that is not when the request arrived. The waits for a newer table count from then.
+    pub began: Option<u64>,
+    /// Another backend gets the request if this one does not accept it, so the request does not wait.
+    pub has_alternative: bool,
+    /// The request has waited for an endpoint, and does so again in place of the short wait for a rollout.
+    pub has_waited: bool,
+}
+
+/// The backend's response, or a request that has none.
+pub(crate) type Forwarded = Result<Response<ResponseBody>, Box<Unserved>>;
+
+/// Forwards the request, beginning with the `first` attempt if that is chosen.
 pub(crate) async fn forward(
     forward: &Forward<'_>,
     first: Option<Box<FirstAttempt<'_>>>,
     exchange: Box<Exchange>,
-) -> Response<ResponseBody> {
+) -> Forwarded {
     match attempt_loop(forward, Attempts::default(), first, exchange.now(), exchange).await {
-        ControlFlow::Break(response) => response,
+        ControlFlow::Break(response) => Ok(response),
         ControlFlow::Continue(next) => continue_with(forward, next).await,
     }
 }
 
 /// Forwards a request that has waited, to the endpoints that its backend has now.
-pub(crate) fn forward_late<'f>(
-    forward: &'f Forward<'_>,
-    exchange: Box<Exchange>,
-) -> BoxFuture<'f, Response<ResponseBody>> {
-    continue_with(
-        forward,
-        Box::new(NewerTable { view: forward.sender.local.view(), attempts: Attempts::default(), exchange }),
-    )
-}
-
-/// A request that goes on with another table.
-struct NewerTable {
-    view: Arc<View>,
-    attempts: Attempts,
-    exchange: Box<Exchange>,
-}
-
-/// Continues with the endpoints of newer tables. A request that waits out an outage may see many.
-fn continue_with<'f>(forward: &'f Forward<'_>, mut next: Box<NewerTable>) -> BoxFuture<'f, Response<ResponseBody>> {
-    Box::pin(async move {
-        loop {
-            let NewerTable { view, attempts, exchange } = *next;
-            let found = Destination::find(forward.context, &view.table, forward.backend).await.ok();
-            let Some(mut port) = found.filter(|_| forward.is_sanitized_for(&view)) else {
-                let failure = attempts.give_up(&forward.plan(&exchange));
-                return forward.give_up(exchange, failure, attempts.count());
-            };
-            forward.sticky.iter().for_each(|sticky| port.keep_session(&view.table, forward.backend, sticky));
-            let mut newer = forward.clone();
-            newer.port = &port;
-            newer.sender.table = &view.table;
-            next = match attempt_loop(&newer, attempts, None, forward.context.clock.now(), exchange).await {
-                ControlFlow::Break(response) => return response,
-                ControlFlow::Continue(next) => next,
-            };
-        }
-    })
+pub(crate) fn forward_late<'f>(forward: &'f Forward<'_>, exchange: Box<Exchange>) -> BoxFuture<'f, Forwarded> {
+    let next = Ok(forward.sender.local.view());
+    continue_with(forward, Box::new(Interrupted { next, attempts: Attempts::default(), exchange }))
 }
 
 async fn attempt_loop(
@@ -150,7 +132,7 @@ async fn attempt_loop(
     mut first: Option<Box<FirstAttempt<'_>>>,
     mut now: u64,
     mut exchange: Box<Exchange>,
-) -> ControlFlow<Response<ResponseBody>, Box<NewerTable>> {
+) -> ControlFlow<Response<ResponseBody>, Box<Interrupted>> {
     let plan = forward.plan(&exchange);
     let failure = loop {
         let (next, begun) = match first.take() {
@@ -203,14 +185,14 @@ async fn attempt_loop(
             Next::Backoff(pause) => Box::pin(tokio::time::sleep(pause)).await,
             Next::AwaitTable => {
                 if let Some(view) = Box::pin(poll_newer_table(forward.sender.local, forward.sender.table)).await {
-                    return ControlFlow::Continue(Box::new(NewerTable { view, attempts, exchange }));
+                    return ControlFlow::Continue(Box::new(Interrupted { next: Ok(view), attempts, exchange }));
                 }
             }
             Next::Fail(failure) => break failure,
         }
         now = forward.context.clock.now();
     };
-    ControlFlow::Break(forward.give_up(exchange, failure, attempts.count()))
+    ControlFlow::Continue(Box::new(Interrupted { next: Err(failure), attempts, exchange }))
 }
 
 impl Forward<'_> {
@@ -219,26 +201,6 @@ impl Forward<'_> {
         let Some(mark) = self.parts.extensions.get::<UnverifiedProxyHeaders>() else { return true };
         let origin = self.sender.connection.origin();
         newer.inspection(origin.gateway, origin.port(), origin.client.ip()) <= mark.inspection
-    }
-
-    /// Ends the request after all of its attempts have failed.
-    #[cold]
-    fn give_up(&self, exchange: Box<Exchange>, failure: Failure, attempts: u32) -> Response<ResponseBody> {
-        let mut response = self.fail(exchange, &failure.reply(), attempts);
-        if let Failure::Broken(Fault::Reset(code)) = failure {
-            response.extensions_mut().insert(PodReset(code));
-        }
-        response
-    }
-
-    /// Ends the request with a local reply after `attempts` attempts.
-    #[cold]
-    fn fail(&self, exchange: Box<Exchange>, reply: &LocalReply, attempts: u32) -> Response<ResponseBody> {
-        let mut response = send_local_reply(self.context, exchange, reply);
-        if self.context.debug_headers {
-            response.headers_mut().insert(ATTEMPTS, HeaderValue::from(attempts));
-        }
-        response
     }
 
     fn deciding_policy(&self, endpoint: &Endpoint) -> Option<Arc<Key>> {
@@ -252,6 +214,8 @@ impl Forward<'_> {
         plan.strategy = self.strategy;
         plan.pinned = plan.pinned.or_else(|| Some(self.sticky.as_ref()?.session?.endpoint));
         plan.deadline = self.timeouts.request.and_then(positive).map(|timeout| after(plan.started, timeout));
+        plan.started = self.round.began.unwrap_or(plan.started);
+        plan.awaits_rollout &= !self.round.has_alternative && !self.round.has_waited;
         if let Some(policy) = &self.backend_policy {
             plan.balancer = policy.balancer(self.context);
             plan.policy_limit = policy.limit();
@@ -274,13 +238,13 @@ impl Forward<'_> {
         }
         let upgraded = match upgrade::validate_response(self.parts, &mut parts) {
             Ok(upgraded) => upgraded,
-            Err(refused) => return self.fail(exchange, &refused, attempts),
+            Err(refused) => return local_reply_after(self.context, exchange, &refused, attempts),
         };
         let is_implicit = exchange.is_on_implicit_route();
         let sanitize = if is_implicit { sanitize::implicit_response } else { sanitize::response_within };
         if let Err(refused) = sanitize(&mut parts, self.context.max_header_bytes) {
             Fault::InvalidResponse.log(endpoint.address, &refused.reason);
-            return self.fail(exchange, &local_reply::RESPONSE_REFUSED, attempts);
+            return local_reply_after(self.context, exchange, &local_reply::RESPONSE_REFUSED, attempts);
         }
         self.response_hooks.iter().for_each(|hook| hook(&mut parts.headers));
         if let Some(sticky) = &self.sticky {

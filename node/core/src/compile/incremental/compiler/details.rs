@@ -7,6 +7,7 @@ use std::fmt::Display;
 use super::Compiler;
 use crate::intent::{BackendRef, DEFAULT_GATEWAYS, ParentRef, PortRef, XBackendDestination};
 use crate::object::{Object, ObjectKind, ObjectRef, Route, Spec};
+use crate::table::duration_text;
 
 /// One fact about an object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,10 +67,18 @@ impl Compiler {
                 let socket = format!("{} {host}:{}", listener.protocol, listener.port);
                 details.add("Listener", [format!("{}: {socket}{}", listener.name, problem.unwrap_or_default())]);
             }
-            details.add("Uses", BTreeSet::from_iter(object.refers_to().iter().map(ObjectRef::reference)));
+            let used = BTreeSet::from_iter(object.refers_to());
+            details.add("Uses", BTreeSet::from_iter(used.iter().map(ObjectRef::reference)));
+            details.add("Sleep", used.iter().filter_map(|name| self.sleep_of(name)));
         }
         details.add("Used by", BTreeSet::from_iter(self.world.objects.referrers.of(name).map(ObjectRef::reference)));
         details.0
+    }
+
+    /// Says whether the workloads of a Service sleep, if they may.
+    fn sleep_of(&self, name: &ObjectRef) -> Option<String> {
+        let Spec::Service(service) = &self.world.objects.named(name)?.spec else { return None };
+        Some(format!("{} is {}", name.reference(), service.sleep?))
     }
 }
 
@@ -101,6 +110,8 @@ impl Details {
                 self.add("Address", &service.cluster_ips);
                 self.add("External name", &service.external_name);
                 self.add("Port", service.ports.iter().map(|port| format!("{}/{}", port.port, port.protocol)));
+                self.add("Waits for endpoints", service.endpoint_wait.map(duration_text));
+                self.add("Sleep", service.sleep);
             }
             Spec::EndpointSlice(slice) => {
                 self.add("Service", &slice.service);

@@ -11,7 +11,7 @@ use crate::compile::objects::certificates;
 use crate::compile::route::{policies, routes};
 use crate::compile::{MESH_CONTROLLER, codes};
 use crate::intent::IngressClass;
-use crate::object::{Ingress, Meta, Object, ObjectKind, ObjectRef, Spec};
+use crate::object::{Ingress, Meta, Object, ObjectKind, ObjectRef, Service, Spec};
 use crate::resource::Resource;
 use crate::snapshot::{Key, Kind, Listener};
 
@@ -109,7 +109,8 @@ impl Compiler {
             }
             _ => false,
         };
-        matches!(objects.named(service).map(|it| &it.spec), Some(Spec::Service(it)) if it.external_name.is_none())
+        let needs_endpoints = |it: &Service| it.external_name.is_none() && it.endpoint_wait.is_none();
+        matches!(objects.named(service).map(|it| &it.spec), Some(Spec::Service(it)) if needs_endpoints(it))
             && !objects.in_namespace(ObjectKind::EndpointSlice, &service.namespace).any(has_ready)
     }
 
