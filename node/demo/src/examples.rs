@@ -12,6 +12,8 @@ use super::manifest;
 pub(crate) const TLS_HOST: &str = "shop.example";
 /// The Gateway and port with the login and the rate limit.
 pub(crate) const PORTAL: (&str, u16) = ("team-b/portal", 8090);
+/// The file with the standby. Its only endpoint is the pod of the backend that the standby replaces.
+pub(crate) const STANDBY_FILE: &str = "30-team-b.yaml";
 
 /// A file of the examples, by name and text.
 macro_rules! example {

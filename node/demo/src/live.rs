@@ -77,7 +77,7 @@ async fn overview(
 ) -> anyhow::Result<Overview> {
     let (mut tries, mut routes) = (Vec::new(), Vec::new());
     if layout.own_source() {
-        tries = suggestions::all(&listeners, &layout.certificate());
+        tries = suggestions::all(&listeners, &layout.certificate(), layout.source());
     } else if let Some(first) = access.admins.first() {
         routes = first.routes().await?;
     }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use super::examples::{PORTAL, TLS_HOST};
+use super::examples::{PORTAL, STANDBY_FILE, TLS_HOST};
 use super::fleet::NODES;
 use crate::listeners::Listeners;
 
@@ -16,7 +16,7 @@ pub(crate) struct Suggestion {
 }
 
 /// All suggested requests. Those for an unbound listener are left out; the screen reports that listener.
-pub(crate) fn all(places: &Listeners, certificate: &Path) -> Vec<Suggestion> {
+pub(crate) fn all(places: &Listeners, certificate: &Path, source: &Path) -> Vec<Suggestion> {
     let [a, b, _] = NODES;
     let web = |node| places.entry(node, "edge/web", 8080).ok();
     let portal = places.entry(a, PORTAL.0, PORTAL.1).ok();
@@ -51,6 +51,7 @@ pub(crate) fn all(places: &Listeners, certificate: &Path) -> Vec<Suggestion> {
             command: format!("curl -i -H 'Accept: text/html' http://{address}/"),
         }),
         rate_limit(places),
+        standby(places, source),
     ]
     .into_iter()
     .flatten()
@@ -65,6 +66,18 @@ fn rate_limit(places: &Listeners) -> Option<Suggestion> {
             "for i in 1 2 3; do for node in {} {} {}; do \\\n  \
              curl -s -o /dev/null -w '%{{http_code}} ' http://$node/limited; done; done; echo",
             a?, b?, c?
+        ),
+    })
+}
+
+fn standby(places: &Listeners, source: &Path) -> Option<Suggestion> {
+    let address = places.entry(NODES[0], "team-b/api", 8080).ok()?;
+    Some(Suggestion {
+        what: "a standby: once the only pod of team-b/orders is not ready, team-b/echo responds".to_owned(),
+        command: format!(
+            "sed -i 's/ready: true/ready: false/' {} \\\n  \
+             && sleep 1 && curl -i -H 'Host: v1.api.example' http://{address}/orders",
+            source.join(STANDBY_FILE).display()
         ),
     })
 }
@@ -110,8 +123,9 @@ mod tests {
 
     #[test]
     fn commands_can_be_copied_and_fit() {
-        let all = all(&places(), Path::new("/dev/shm/meshgate-demo-AbCdEf/shop.pem"));
-        assert_eq!(all.len(), 9);
+        let root = Path::new("/dev/shm/meshgate-demo-AbCdEf");
+        let all = all(&places(), &root.join("shop.pem"), &root.join("source"));
+        assert_eq!(all.len(), 10);
         assert_eq!(all[0].command, "curl -i -H 'Host: shop.example' http://127.1.1.1:8080/");
         assert_eq!(
             all[1].command,
@@ -126,6 +140,6 @@ mod tests {
 
     #[test]
     fn what_is_not_bound_is_left_out() {
-        assert_eq!(all(&Listeners::default(), Path::new("/x")), []);
+        assert_eq!(all(&Listeners::default(), Path::new("/x"), Path::new("/y")), []);
     }
 }

@@ -8,6 +8,7 @@ mod policies;
 mod probe;
 mod report;
 mod routing;
+mod standby;
 
 use std::io::Write;
 use std::time::{Duration, Instant};

@@ -1,4 +1,4 @@
-//! Checks the route policies of the examples: a login, and a rate limit that all nodes share.
+//! Checks the route policies of the examples: a login, a rate limit that all nodes share, and a standby.
 
 use std::io::Write;
 use std::net::SocketAddr;
@@ -27,6 +27,7 @@ pub(super) async fn check<W: Write>(demo: &CheckContext<'_>, report: &mut Report
     report.group("POLICIES")?;
     report.record("login", login(&nodes).await)?;
     report.record("rate limit", rate_limit(&nodes).await)?;
+    report.record("standby", super::standby::check(demo).await)?;
     Ok(())
 }
 
