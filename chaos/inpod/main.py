@@ -66,10 +66,11 @@ def require_program(parser: argparse.ArgumentParser, flag: str, program: Path | 
         parser.error(f"{flag} must name a meshgate binary")
 
 
-def require_tools(parser: argparse.ArgumentParser) -> None:
+def require_tools(parser: argparse.ArgumentParser, *more: str) -> None:
+    """`more` are programs that have the names of their packages."""
     if os.geteuid() != 0:
         parser.error("only root can create the namespaces")
-    for program, package in PROGRAMS.items():
+    for program, package in (PROGRAMS | {name: name for name in more}).items():
         if not shutil.which(program):
             parser.error(f"{program} is missing: install {package}")
 

@@ -8,6 +8,7 @@
 The client prints one line when it is ready. Then it prints `{"call": N}` when a call holds, and adds a `result` when the call has ended.
 """
 
+import contextlib
 import json
 import queue
 import subprocess
@@ -22,13 +23,13 @@ START_SECONDS = 300
 
 
 class Driver:
-    def __init__(self, command: list[object], netns: Netns, log: Path) -> None:
+    def __init__(self, command: list[object], netns: Netns | None, log: Path) -> None:
         self.log = log
         # Where the events of each call go, by its number.
         self.inboxes: dict[int, queue.SimpleQueue[Object]] = {}
         self.is_ready = False
         self.writing = threading.Lock()
-        with netns.entered(), log.open("wb") as errors:
+        with netns.entered() if netns else contextlib.nullcontext(), log.open("wb") as errors:
             self.child = subprocess.Popen([*map(str, command)], stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=errors)
         threading.Thread(target=self.read, daemon=True).start()
 

@@ -1,6 +1,8 @@
 // The server of chaos/clients. Each call carries a plan, which says how to respond. SIGTERM starts a graceful shutdown.
 //
 // Usage: pod CERTIFICATE KEY
+//
+// For chaos/failover, it listens only on $POD_IP, and appends the number of each call to the file $ARRIVALS.
 package main
 
 import (
@@ -31,7 +33,7 @@ const (
 )
 
 func listen(port int) net.Listener {
-	listener, err := net.Listen("tcp", fmt.Sprintf(":%d", port))
+	listener, err := net.Listen("tcp", fmt.Sprintf("%s:%d", os.Getenv("POD_IP"), port))
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -41,6 +43,13 @@ func listen(port int) net.Listener {
 func main() {
 	terminated, stop := signal.NotifyContext(context.Background(), syscall.SIGTERM)
 	defer stop()
+	if path := os.Getenv("ARRIVALS"); path != "" {
+		file, err := os.OpenFile(path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o644)
+		if err != nil {
+			log.Fatal(err)
+		}
+		arrivalLog = file
+	}
 	unlimited := newGRPCServer()
 	limited := newGRPCServer(grpc.MaxConcurrentStreams(100))
 	pinged := newGRPCServer(grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Nanosecond}))

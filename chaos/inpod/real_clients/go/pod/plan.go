@@ -31,6 +31,7 @@ var (
 	countsLock    sync.Mutex
 	openByCall    = map[int]int{}
 	arrivalByCall = map[int]int{}
+	arrivalLog    = io.Discard
 )
 
 // begin counts a call as open until its end. The arrival is above 1 if something has repeated the call.
@@ -42,6 +43,7 @@ func begin(encoded string) (p plan, arrival int, err error) {
 	defer countsLock.Unlock()
 	openByCall[p.Call]++
 	arrivalByCall[p.Call]++
+	fmt.Fprintln(arrivalLog, p.Call)
 	return p, arrivalByCall[p.Call], nil
 }
 
