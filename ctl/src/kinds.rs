@@ -3,6 +3,7 @@
 
 pub use meshgate_core::compile::reference;
 use meshgate_core::object::ObjectKind;
+use meshgate_core::snapshot::Key;
 
 use crate::failure::Failure;
 
@@ -158,6 +159,16 @@ fn resolve(text: &str, is_allowed: fn(&ObjectKind) -> bool) -> Result<ObjectKind
 /// The reference to a route's parent. Peers describe an IngressClass as a Gateway without a namespace.
 pub fn parent(kind: &str, namespace: &str, name: &str) -> String {
     reference(if kind == "Gateway" && namespace.is_empty() { "IngressClass" } else { kind }, namespace, name)
+}
+
+/// The reference to a backend that peers spell as `namespace/name:port`.
+pub fn backend(backend: &str) -> String {
+    reference("Service", "", backend)
+}
+
+/// The name by which peers know a Service or ServiceImport.
+pub fn service_name(kind: &str, name: &str) -> String {
+    if kind == "ServiceImport" { format!("{name}{}", Key::IMPORT_SUFFIX) } else { name.to_owned() }
 }
 
 /// The namespace in a [`reference()`].

@@ -308,7 +308,7 @@ fn client(event: &TapEvent) -> String {
 }
 
 fn backend(event: &TapEvent) -> Option<String> {
-    event.backend.as_ref().map(|backend| format!("service/{backend}"))
+    event.backend.as_ref().map(|backend| crate::kinds::backend(backend))
 }
 
 fn destination(event: &TapEvent) -> String {

@@ -282,16 +282,22 @@ fn sentence(finding: &Finding) -> String {
 }
 
 fn assumption(assumed: &[Object]) -> impl Iterator<Item = Uncovered> {
-    [ObjectKind::Service, ObjectKind::Secret, ObjectKind::ConfigMap, ObjectKind::ClusterTrustBundle]
-        .into_iter()
-        .filter_map(|kind| {
-            let names = assumed.iter().map(|object| &object.meta.object).filter(|name| name.kind == kind);
-            let names: Vec<String> = names.map(ObjectRef::reference).collect();
-            let names = crate::human::some_of(&Vec::from_iter(names.iter().map(String::as_str)));
-            let message = format!("assumed to be valid, and compared only by name: {names}");
-            let is_needed = assumed.iter().any(|object| object.meta.object.kind == kind);
-            is_needed.then(|| Uncovered::new(UncoveredKind::Assumed, ALL_HOSTS, message))
-        })
+    [
+        ObjectKind::Service,
+        ObjectKind::ServiceImport,
+        ObjectKind::Secret,
+        ObjectKind::ConfigMap,
+        ObjectKind::ClusterTrustBundle,
+    ]
+    .into_iter()
+    .filter_map(|kind| {
+        let names = assumed.iter().map(|object| &object.meta.object).filter(|name| name.kind == kind);
+        let names: Vec<String> = names.map(ObjectRef::reference).collect();
+        let names = crate::human::some_of(&Vec::from_iter(names.iter().map(String::as_str)));
+        let message = format!("assumed to be valid, and compared only by name: {names}");
+        let is_needed = assumed.iter().any(|object| object.meta.object.kind == kind);
+        is_needed.then(|| Uncovered::new(UncoveredKind::Assumed, ALL_HOSTS, message))
+    })
 }
 
 #[cfg(test)]

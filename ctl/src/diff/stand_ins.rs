@@ -48,8 +48,9 @@ pub fn of<'o>(objects: impl Iterator<Item = &'o Object>) -> Wanted {
 
 impl Wanted {
     fn port(&mut self, namespace: &str, backend: &BackendRef) {
-        let name =
-            ObjectRef::new(ObjectKind::Service, backend.namespace.as_deref().unwrap_or(namespace), &backend.name);
+        let is_import = backend.kind == ObjectKind::ServiceImport.name();
+        let kind = if is_import { ObjectKind::ServiceImport } else { ObjectKind::Service };
+        let name = ObjectRef::new(kind, backend.namespace.as_deref().unwrap_or(namespace), &backend.name);
         if let (Some(service), Some(port)) = (self.0.get_mut(&name), &backend.port) {
             service.port(port);
         }
@@ -108,6 +109,10 @@ impl Wanted {
         let missing = self.0.iter().filter(|(name, _)| is_missing(name));
         let stand_in = |(name, expected): (&ObjectRef, &Expected)| match name.kind {
             ObjectKind::Service => expected.service(name),
+            ObjectKind::ServiceImport => match expected.service(name)?.spec {
+                Spec::Service(service) => Some(stand_in::object(name, Spec::ServiceImport(service))),
+                _ => None,
+            },
             ObjectKind::Secret => Some(expected.secret(name)),
             ObjectKind::ConfigMap | ObjectKind::ClusterTrustBundle => {
                 let bundle = TrustBundle { certificates: vec![name.to_string().into_bytes()], revocations: Vec::new() };

@@ -24,7 +24,7 @@ fn is_gateway_api(kind: ObjectKind) -> bool {
 }
 
 fn is_custom(kind: ObjectKind) -> bool {
-    is_gateway_api(kind) || kind.group() == OWN_GROUP
+    is_gateway_api(kind) || kind.group() == OWN_GROUP || kind == ObjectKind::ServiceImport
 }
 
 pub(super) async fn read(cluster: &Cluster) -> Definitions {

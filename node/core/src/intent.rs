@@ -194,7 +194,7 @@ pub enum Filter {
 pub struct BackendRef {
     /// API group; empty is core.
     pub group: String,
-    /// Kind: `Service`, `XBackend`, or one that compile reports as unsupported.
+    /// Kind: `Service`, `XBackend`, `ServiceImport`, or one that compile reports as unsupported.
     pub kind: String,
     /// Namespace; `None` is the route's own.
     pub namespace: Option<String>,
@@ -239,6 +239,11 @@ pub struct EndpointSlice {
     pub ports: Vec<(String, u16, String)>,
     /// The endpoints.
     pub endpoints: Vec<crate::snapshot::Endpoint>,
+}
+
+impl EndpointSlice {
+    /// The label that ties a slice to a ServiceImport. Its value is in the labels of the slice's metadata.
+    pub const IMPORT_LABEL: &str = "multicluster.kubernetes.io/service-name";
 }
 
 /// The severity of a finding.

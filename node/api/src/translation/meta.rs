@@ -1,6 +1,6 @@
 //! Reads an object's kind, name and other metadata.
 
-use meshgate_core::intent::Severity;
+use meshgate_core::intent::{EndpointSlice, Severity};
 use meshgate_core::object::{AuthorizationPolicy, Finding, Meta, ObjectKind, ObjectLabels, ObjectRef};
 use meshgate_core::snapshot::Frontend;
 use serde_json::Value;
@@ -137,8 +137,8 @@ pub(super) fn read(value: &Value, kind: ObjectKind, check: &mut Checker) -> Opti
     Some(read)
 }
 
-/// The labels of an object, if its kind can be selected by them. A Service and an IngressClass keep the one label
-/// that meshgate reads.
+/// The labels of an object, if its kind can be selected by them. A Service, an EndpointSlice and an IngressClass keep
+/// the one label that meshgate reads.
 pub(super) fn labels(value: &Value, object: &ObjectRef) -> ObjectLabels {
     let mut labels = Vec::new();
     if matches!(object.kind, ObjectKind::Namespace | ObjectKind::Pod)
@@ -150,6 +150,7 @@ pub(super) fn labels(value: &Value, object: &ObjectRef) -> ObjectLabels {
     }
     let own = match object.kind {
         ObjectKind::Service => Some(Frontend::HTTP_LABEL),
+        ObjectKind::EndpointSlice => Some(EndpointSlice::IMPORT_LABEL),
         ObjectKind::IngressClass => Some(AuthorizationPolicy::NAMESPACE_LABEL),
         _ => None,
     };

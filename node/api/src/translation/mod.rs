@@ -41,6 +41,7 @@ mod revocation;
 mod route;
 mod route_policy;
 mod secret;
+mod service_import;
 mod session;
 pub(crate) mod spelling;
 pub(crate) mod stand_in;
@@ -253,6 +254,7 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
         ObjectKind::IngressClass => Spec::IngressClass(ingress::class(decode(value, check)?, check)),
         ObjectKind::Ingress => Spec::Ingress(ingress::ingress(decode(value, check)?, check).into()),
         ObjectKind::Service => Spec::Service(network::service(decode(value, check)?, check).into()),
+        ObjectKind::ServiceImport => Spec::ServiceImport(service_import::import(decode(value, check)?, check).into()),
         ObjectKind::EndpointSlice => Spec::EndpointSlice(network::endpoint_slice(decode(value, check)?, check)),
         ObjectKind::Secret if key.is_none() => match secret::has_bundle(&value) {
             true => Spec::TrustBundle(secret::trust_bundle(decode(value, check)?, check)?),

@@ -13,6 +13,7 @@ mod parameters;
 mod policies;
 mod route_policy;
 mod secrets;
+mod service_imports;
 mod sessions;
 mod stream;
 mod support_page;

@@ -47,7 +47,8 @@ impl WatchedKind {
     /// such a kind nothing opens, so the rest of the configuration can be published.
     pub(super) fn is_denied_and_optional(&self, error: &str) -> bool {
         let is_experimental = self.kind.group() == "gateway.networking.x-k8s.io";
-        (is_experimental || self.kind == ObjectKind::ClusterTrustBundle) && error.contains("is forbidden")
+        let is_later = matches!(self.kind, ObjectKind::ClusterTrustBundle | ObjectKind::ServiceImport);
+        (is_experimental || is_later) && error.contains("is forbidden")
     }
 
     #[deny(clippy::wildcard_enum_match_arm)]
@@ -71,6 +72,7 @@ impl WatchedKind {
             | ObjectKind::AuthorizationPolicy => WatchPolicy::Status,
             ObjectKind::ReferenceGrant
             | ObjectKind::ClusterTrustBundle
+            | ObjectKind::ServiceImport
             | ObjectKind::IngressClass
             | ObjectKind::Namespace
             | ObjectKind::NetworkPolicy

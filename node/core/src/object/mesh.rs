@@ -26,6 +26,7 @@ impl Object {
             Spec::AuthorizationPolicy(_) => true,
             Spec::GatewayParameters(parameters) => parameters.network_identity.is_some(),
             Spec::XBackend(backend) => matches!(backend.destination, XBackendDestination::Pods(_)),
+            Spec::EndpointSlice(_) => self.labeled_import().is_some(),
             _ => mesh && self.is_for_mesh(),
         }
     }

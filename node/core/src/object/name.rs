@@ -50,7 +50,8 @@ pub struct Meta {
     pub generation: u64,
     /// `metadata.creationTimestamp` in seconds since the epoch; `None` means "equal age".
     pub created: Option<i64>,
-    /// `metadata.labels`, for the kinds that a selector can match. A Service has only the label that meshgate reads.
+    /// `metadata.labels`, for the kinds that a selector can match. A Service and an EndpointSlice have only the
+    /// label that meshgate reads.
     pub labels: ObjectLabels,
 }
 

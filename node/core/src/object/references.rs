@@ -1,18 +1,26 @@
 //! Lists the objects that an object refers to by name.
 
 use super::{Object, ObjectKind, ObjectRef, Route, Spec};
-use crate::intent::{BackendRef, Filter, Listener, ObjectReference, ServiceHost};
+use crate::intent::{BackendRef, EndpointSlice, Filter, Listener, ObjectReference, ServiceHost};
 
 /// The kinds whose references are tracked, because they can be created, changed and deleted independently.
-pub(crate) const REFERENCED_KINDS: [ObjectKind; 5] = [
+pub(crate) const REFERENCED_KINDS: [ObjectKind; 6] = [
     ObjectKind::Service,
     ObjectKind::Secret,
     ObjectKind::ConfigMap,
     ObjectKind::XBackend,
     ObjectKind::ClusterTrustBundle,
+    ObjectKind::ServiceImport,
 ];
 
 impl Object {
+    /// The ServiceImport that an EndpointSlice names in its label. Such a slice may list the pods of other clusters.
+    pub(crate) fn labeled_import(&self) -> Option<ObjectRef> {
+        let Spec::EndpointSlice(_) = self.spec else { return None };
+        let name = self.meta.labels.get(EndpointSlice::IMPORT_LABEL)?;
+        Some(ObjectRef::new(ObjectKind::ServiceImport, &self.meta.object.namespace, name))
+    }
+
     /// Returns the backends, Secrets, ConfigMaps and CA bundles that this object refers to, whether or not they exist.
     /// The list is unordered and may have duplicates.
     pub fn refers_to(&self) -> Vec<ObjectRef> {
@@ -68,10 +76,11 @@ impl Object {
                 let named = service.external_name.as_deref().and_then(|host| ServiceHost::parse(host)?.service());
                 Vec::from_iter(named.map(|(namespace, name)| ObjectRef::new(ObjectKind::Service, namespace, name)))
             }
+            Spec::EndpointSlice(_) => Vec::from_iter(self.labeled_import()),
             Spec::GatewayClass(_)
             | Spec::ReferenceGrant(_)
             | Spec::IngressClass(_)
-            | Spec::EndpointSlice(_)
+            | Spec::ServiceImport(_)
             | Spec::Certificate(_)
             | Spec::TrustBundle(_)
             | Spec::Passwords(_)

@@ -97,6 +97,8 @@ pub enum Spec {
     TelemetryPolicy(Box<TelemetryPolicy>),
     /// Any other Secret: its values by key.
     OpaqueSecret(BTreeMap<String, snapshot::SecretValue>),
+    /// A ServiceImport, represented as a Service whose cluster IPs are `spec.ips`.
+    ServiceImport(Box<Service>),
 }
 
 impl Spec {

@@ -197,6 +197,9 @@ pub struct Key {
 }
 
 impl Key {
+    /// Follows a ServiceImport's name in the name of its Service. A real Service cannot have a dot in its name.
+    pub const IMPORT_SUFFIX: &str = ".serviceimport";
+
     /// A key from its parts.
     pub fn new(kind: Kind, namespace: &str, name: &str) -> Self {
         Key { kind, namespace: namespace.into(), name: name.into() }

@@ -250,9 +250,10 @@ impl BackendTarget {
     /// The target as meshctl spells it: `service/shop/cart:80`.
     pub(crate) fn reference(&self) -> String {
         match self {
-            BackendTarget::Service { service, port } => {
-                format!("service/{}/{}:{port}", service.namespace, service.name)
-            }
+            BackendTarget::Service { service, port } => match service.name.strip_suffix(Key::IMPORT_SUFFIX) {
+                Some(name) => format!("serviceimport/{}/{name}:{port}", service.namespace),
+                None => format!("service/{}/{}:{port}", service.namespace, service.name),
+            },
             other => other.short_name(),
         }
     }

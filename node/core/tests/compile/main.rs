@@ -25,6 +25,7 @@ mod policy_fixtures;
 mod refusals;
 mod route_policies;
 mod routes;
+mod service_imports;
 mod speed;
 mod status;
 mod whole_hosts;

@@ -88,6 +88,7 @@ fn shape(kind: ObjectKind) -> Option<StatusLayout> {
         | ObjectKind::Secret
         | ObjectKind::ConfigMap
         | ObjectKind::ClusterTrustBundle
+        | ObjectKind::ServiceImport
         | ObjectKind::Namespace
         | ObjectKind::GatewayParameters
         | ObjectKind::Pod

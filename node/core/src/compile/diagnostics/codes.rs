@@ -60,7 +60,7 @@ codes! {
     /// A certificate's Secret is in another namespace and no ReferenceGrant allows its use. Create a ReferenceGrant in
     /// the Secret's namespace, or move the Secret.
     pub CERTIFICATE_NOT_PERMITTED = "MG0105", Error;
-    /// A backend's Service or XBackend does not exist. Create it or correct the name.
+    /// A backend's Service, XBackend or ServiceImport does not exist. Create it or correct the name.
     pub BACKEND_NOT_FOUND = "MG0106", Error;
     /// A backend reference has no port, or names a port that the Service does not have. Use one of the ports that the
     /// message lists.
@@ -68,16 +68,20 @@ codes! {
     /// A backend's Service is in another namespace and no ReferenceGrant allows its use. Create a ReferenceGrant in the
     /// Service's namespace. The backends of an Ingress must be in its own namespace.
     pub BACKEND_NOT_PERMITTED = "MG0108", Error;
-    /// A backend reference names an unsupported kind. Refer to a Service or, except in an Ingress or UDPRoute, an
-    /// XBackend.
+    /// A backend reference names an unsupported kind. Refer to a Service. Except in an Ingress, a ServiceImport works
+    /// too, and so does an XBackend except in a UDPRoute.
     pub BACKEND_KIND = "MG0109", Error;
     /// A backend is a Service of type ExternalName, and its class does not allow that, or it names an invalid host or a
     /// refused address. Set `spec.externalBackends` in the GatewayParameters of the class, or use a Service with
-    /// endpoints.
+    /// endpoints. A ServiceImport with a refused address in `spec.ips` gets this finding too.
     pub BACKEND_EXTERNAL_NAME = "MG0110", Error;
     /// The `appProtocol` of a backend's port is unknown or does not suit the route. Use a supported value, such as
     /// `http` or `kubernetes.io/h2c`. For `https` and `kubernetes.io/wss`, add a BackendTLSPolicy.
     pub BACKEND_APP_PROTOCOL = "MG0111", Error;
+    /// A backend is a ServiceImport without EndpointSlices, and its `spec.ips` cannot be used, so it has no endpoints.
+    /// Check that a cluster exports the Service. If your multi-cluster controller writes no slices, set
+    /// `spec.externalBackends.enabled` in the GatewayParameters of the class.
+    pub IMPORT_WITHOUT_SLICES = "MG0112", Warning;
     /// A listener's protocol is not supported, or an HTTPS listener has `tls.mode: Passthrough`. Use HTTP, HTTPS, TLS,
     /// TCP or UDP. For passthrough, use TLS.
     pub PROTOCOL_UNSUPPORTED = "MG0201", Error;

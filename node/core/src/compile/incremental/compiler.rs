@@ -2,6 +2,7 @@
 
 mod authorization;
 pub(crate) mod details;
+mod endpoints;
 mod full;
 mod ingress_classes;
 mod ingresses;
@@ -277,7 +278,7 @@ impl Compiler {
         &self.allocations
     }
 
-    /// Compiles a Service or EndpointSlice, or refreshes the published certificates of an object.
+    /// Compiles a Service, ServiceImport or EndpointSlice, or refreshes the published certificates of an object.
     fn compile_alone(&mut self, name: &ObjectRef, delta: &mut Delta) {
         if name.kind.is_referenced_data() {
             for key in certificates::keys(name) {
@@ -288,8 +289,15 @@ impl Compiler {
             }
             return;
         }
-        let kind = if name.kind == ObjectKind::Service { Kind::Service } else { Kind::Endpoints };
-        let key = Key { kind, namespace: name.namespace.clone(), name: name.name.clone() };
+        match name.kind {
+            ObjectKind::Service => self.compile_service(name, delta),
+            ObjectKind::ServiceImport => self.compile_import(name, delta),
+            _ => self.compile_slice(name, delta),
+        }
+    }
+
+    fn compile_service(&mut self, name: &ObjectRef, delta: &mut Delta) {
+        let key = mesh::key(Kind::Service, name);
         let policies = &self.world.policies;
         let spoken = |port: &ServicePort| (policies.app(&key, port), policies.of(&key, port));
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name);
@@ -303,13 +311,10 @@ impl Compiler {
                 }
                 Some(Resource::Service(compiled.into()))
             }
-            Spec::EndpointSlice(slice) => convert::slice(&object.meta, slice),
             _ => None,
         });
-        if kind == Kind::Service {
-            let finding = object.and_then(|object| implicit::finding(&self.world, self.settings.ambient, object));
-            self.reports.set_findings(name, Vec::from_iter(finding));
-        }
+        let finding = object.and_then(|object| implicit::finding(&self.world, self.settings.ambient, object));
+        self.reports.set_findings(name, Vec::from_iter(finding));
         self.put(delta, key, resource);
     }
 

@@ -6,6 +6,7 @@
 //! - A Gateway, ListenerSet or BackendTLSPolicy affects the others of its kind, and the routes that see a difference.
 //! - An IngressClass or its settings affect the Gateways, and the Ingresses that it serves or served.
 //! - For RoutePolicies and the experimental kinds, see [`super::dirty_policies`].
+//! - For ServiceImports, see [`super::dirty_imports`].
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -68,8 +69,10 @@ impl Dirty {
             return;
         }
         self.note_for_policies(objects, &name, old);
+        self.note_for_imports(objects, &name, old);
         match name.kind {
             ObjectKind::EndpointSlice
+            | ObjectKind::ServiceImport
             | ObjectKind::Pod
             | ObjectKind::NetworkPolicy
             | ObjectKind::AuthorizationPolicy => drop(self.standalone.insert(name)),

@@ -3,6 +3,7 @@
 mod children;
 pub(crate) mod compiler;
 pub(crate) mod dirty;
+mod dirty_imports;
 mod dirty_policies;
 pub(crate) mod rejections;
 mod selectors;

@@ -3,7 +3,7 @@
 use crate::intent::{Certificate, EndpointSlice, ServicePort};
 use crate::object::{Meta, ObjectKind, Pod, Service};
 use crate::resource::{self, Resource};
-use crate::snapshot::{self, AppProtocol, BackendTls, Key, Kind, ServiceExposure};
+use crate::snapshot::{self, AppProtocol, BackendTls, Key, ServiceExposure};
 
 /// Converts a Service. `settings_of` returns the protocol and TLS settings of a TCP port.
 pub(crate) fn service(
@@ -116,19 +116,18 @@ pub(crate) fn same_shape(a: &Service, b: &Service) -> bool {
     is_same_host && a_targets == b_targets && a.ports == b.ports && a.headless == b.headless
 }
 
-/// Converts an EndpointSlice, or returns `None` if it names no Service. The Service need not exist.
-pub(crate) fn slice(meta: &Meta, declared: &EndpointSlice) -> Option<Resource> {
-    let service = declared.service.as_deref()?;
+/// Converts an EndpointSlice to endpoints of `service`, which need not exist.
+pub(crate) fn slice(service: Key, declared: &EndpointSlice) -> Resource {
     let ports = |protocol: &str| {
         let ports = declared.ports.iter().filter(|(_, _, of)| of == protocol);
         ports.map(|(name, port, _)| (name.clone(), *port)).collect()
     };
-    Some(Resource::Endpoints(snapshot::EndpointSlice {
-        service: Key { kind: Kind::Service, namespace: meta.object.namespace.clone(), name: service.into() },
+    Resource::Endpoints(snapshot::EndpointSlice {
+        service,
         ports: ports("TCP"),
         udp: ports("UDP"),
         endpoints: declared.endpoints.clone(),
-    }))
+    })
 }
 
 /// Converts CA certificates.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::object::{Object, ObjectRef, REFERENCED_KINDS};
+use crate::object::{Object, ObjectKind, ObjectRef, REFERENCED_KINDS};
 
 /// Referring objects by target. The target need not exist.
 #[derive(Debug, Default)]
@@ -44,10 +44,14 @@ impl Referrers {
 
     /// Returns the objects in other namespaces that refer into `namespace`. A ReferenceGrant there affects only these.
     pub(crate) fn cross_namespace(&self, namespace: &Arc<str>) -> impl Iterator<Item = &ObjectRef> {
-        let all = REFERENCED_KINDS.into_iter().flat_map(move |kind| {
-            let first = ObjectRef { kind, namespace: Arc::clone(namespace), name: "".into() };
-            self.to.range(first..).take_while(move |(to, _)| to.kind == kind && to.namespace == *namespace)
-        });
-        all.flat_map(|(_, referrers)| referrers).filter(move |referrer| referrer.namespace != *namespace)
+        let all = REFERENCED_KINDS.into_iter().flat_map(move |kind| self.of_any(kind, namespace));
+        all.filter(move |referrer| referrer.namespace != *namespace)
+    }
+
+    /// Returns the objects that refer to any object of a kind in `namespace`.
+    pub(crate) fn of_any(&self, kind: ObjectKind, namespace: &Arc<str>) -> impl Iterator<Item = &ObjectRef> {
+        let first = ObjectRef { kind, namespace: Arc::clone(namespace), name: Arc::default() };
+        let targets = self.to.range(first..).take_while(move |(to, _)| to.kind == kind && to.namespace == *namespace);
+        targets.flat_map(|(_, referrers)| referrers)
     }
 }

@@ -141,6 +141,14 @@ impl Objects {
         }
     }
 
+    /// A ServiceImport.
+    pub(crate) fn service_import(&self, name: &ObjectRef) -> Option<&Service> {
+        match &self.named(name)?.spec {
+            Spec::ServiceImport(import) => Some(import),
+            _ => None,
+        }
+    }
+
     /// The public half of a Secret.
     pub(crate) fn certificate(&self, namespace: &str, name: &str) -> Option<(&Meta, &Certificate)> {
         match self.get(ObjectKind::Secret, namespace, name) {

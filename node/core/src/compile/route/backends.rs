@@ -1,6 +1,7 @@
-//! Resolves backend references to Service ports and XBackends.
+//! Resolves backend references to Service ports, XBackends and ServiceImports.
 
 use super::external_names::ExternalName;
+use super::service_imports::ImportReference;
 use super::xbackends;
 use crate::compile::codes::{self, Code};
 use crate::compile::objects::convert;
@@ -58,7 +59,8 @@ pub(crate) fn resolve_external(
     let fields = Fields::of(style, reference.port.as_ref());
     let (namespace, name) = (reference.namespace.as_deref().unwrap_or(from.1), reference.name.as_str());
     let fail = |code, field, reason, message| BackendError { code, field, reason, message };
-    let others = (style != ReferenceStyle::Ingress).then_some(ObjectKind::XBackend);
+    let others = [ObjectKind::XBackend, ObjectKind::ServiceImport];
+    let others = others.into_iter().filter(|_| style != ReferenceStyle::Ingress);
     let mut kinds = [ObjectKind::Service].into_iter().chain(others);
     let Some(kind) = kinds.find(|kind| reference.group == kind.group() && reference.kind == kind.name()) else {
         let message = format!("a backend of kind {} is not supported; name a Service", reference.kind);
@@ -83,6 +85,11 @@ pub(crate) fn resolve_external(
     if kind == ObjectKind::XBackend {
         let name = ObjectRef::new(kind, namespace, name);
         return xbackends::resolve(&world.objects, (from.0, style), &name, reference.port.as_ref(), access);
+    }
+    if kind == ObjectKind::ServiceImport {
+        let import =
+            ImportReference { world, from: from.0, name: ObjectRef::new(kind, namespace, name), style, fields };
+        return import.resolve(reference.port.as_ref(), access);
     }
     let Some((meta, service)) = world.objects.service(namespace, name) else {
         let message = format!("Service {namespace}/{name} does not exist; create it or correct the name");

@@ -9,5 +9,6 @@ pub(crate) mod parents;
 pub(crate) mod policies;
 pub(crate) mod routes;
 mod rules;
+mod service_imports;
 pub(crate) mod shadowing;
 mod xbackends;

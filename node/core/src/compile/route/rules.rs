@@ -3,6 +3,7 @@
 use super::backends::{self, ReferenceStyle};
 use super::policies::bindings::RoutePolicies;
 use super::routes::{RouteOutput, RouteProblem, key};
+use super::service_imports::missing_slices;
 use crate::compile::codes;
 use crate::compile::matching::regexes::{NEVER, RegexValidator};
 use crate::compile::objects::attached;
@@ -192,7 +193,11 @@ impl RuleCompiler<'_> {
 
     fn target(&mut self, at: &str, reference: &BackendRef, style: ReferenceStyle) -> BackendTarget {
         let from = (self.meta.object.kind, &*self.meta.object.namespace);
-        backends::resolve_external(self.world, from, reference, style, &self.external).unwrap_or_else(|problem| {
+        let resolved = backends::resolve_external(self.world, from, reference, style, &self.external);
+        if let Some(message) = resolved.as_ref().ok().and_then(|it| missing_slices(&self.world.objects, it)) {
+            self.unit.findings.push(codes::IMPORT_WITHOUT_SLICES.at(&self.meta.object, format!("{at}.name"), message));
+        }
+        resolved.unwrap_or_else(|problem| {
             let field = format!("{at}{}", problem.field);
             self.unit.findings.push(problem.code.at(&self.meta.object, field, problem.message.clone()));
             self.unresolved.get_or_insert((problem.reason, problem.message));

@@ -7,6 +7,7 @@ use std::fmt::Display;
 use super::Compiler;
 use crate::intent::{BackendRef, DEFAULT_GATEWAYS, ParentRef, PortRef, XBackendDestination};
 use crate::object::{Object, ObjectKind, ObjectRef, Route, Spec};
+use crate::snapshot::Key;
 use crate::table::duration_text;
 
 /// One fact about an object.
@@ -106,7 +107,7 @@ impl Details {
                 }
                 self.add("Default backend", ingress.default_backend.iter().map(|it| backend(it, namespace)));
             }
-            Spec::Service(service) => {
+            Spec::Service(service) | Spec::ServiceImport(service) => {
                 self.add("Address", &service.cluster_ips);
                 self.add("External name", &service.external_name);
                 self.add("Port", service.ports.iter().map(|port| format!("{}/{}", port.port, port.protocol)));
@@ -158,8 +159,15 @@ impl Details {
     }
 }
 
-/// Like [`ObjectRef::reference`], for any kind.
+/// Like [`ObjectRef::reference`], for any kind. The Service that stands for a ServiceImport is spelled as that import,
+/// also if a port follows its name.
 pub fn reference(kind: &str, namespace: &str, name: &str) -> String {
+    if kind == ObjectKind::Service.name()
+        && let Some((import, port)) = name.rsplit_once(Key::IMPORT_SUFFIX)
+        && (port.is_empty() || port.starts_with(':'))
+    {
+        return reference(ObjectKind::ServiceImport.name(), namespace, &format!("{import}{port}"));
+    }
     let separator = if namespace.is_empty() { "" } else { "/" };
     format!("{}/{namespace}{separator}{name}", kind.to_ascii_lowercase())
 }

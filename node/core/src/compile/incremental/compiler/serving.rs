@@ -7,7 +7,7 @@ use super::{Compiler, route};
 use crate::compile::diagnostics::status::{ACCEPTED, PROGRAMMED};
 use crate::compile::gateway::gateways;
 use crate::compile::ingress_class::members::{class_of, gateway_key};
-use crate::compile::objects::certificates;
+use crate::compile::objects::{certificates, imports};
 use crate::compile::route::{policies, routes};
 use crate::compile::{MESH_CONTROLLER, codes};
 use crate::intent::IngressClass;
@@ -48,6 +48,10 @@ impl Compiler {
             }),
             Spec::Ingress(ingress) => self.unserved_ingress(meta, ingress),
             Spec::BackendTlsPolicy(_) => self.unused_policy(object),
+            Spec::EndpointSlice(_) if self.resources.contains_key(&imports::endpoints_key(name)) => None,
+            Spec::EndpointSlice(slice) if slice.service.is_none() && object.labeled_import().is_some() => {
+                object.labeled_import().map(|import| format!("{import} does not exist"))
+            }
             Spec::EndpointSlice(_) => {
                 unless_published(Kind::Endpoints, "it has no label kubernetes.io/service-name, so no Service uses it")
             }
@@ -103,6 +107,15 @@ impl Compiler {
 
     fn lacks_endpoints(&self, service: &ObjectRef) -> bool {
         let objects = &self.world.objects;
+        if let Some(import) = objects.service_import(service) {
+            let mut slices = objects.in_namespace(ObjectKind::EndpointSlice, &service.namespace);
+            let has_ready = |object: &Object| {
+                matches!(&object.spec, Spec::EndpointSlice(slice) if slice.endpoints.iter().any(|it| it.ready))
+                    && imports::owner(objects, object).as_ref() == Some(service)
+            };
+            // Without slices, the route either dials `spec.ips` or has a finding.
+            return !imports::lacks_slices(objects, service, import) && !slices.any(has_ready);
+        }
         let has_ready = |slice: &Object| match &slice.spec {
             Spec::EndpointSlice(slice) => {
                 slice.service.as_deref() == Some(&*service.name) && slice.endpoints.iter().any(|it| it.ready)

@@ -127,7 +127,7 @@ impl Standbys {
         }
     }
 
-    /// Records that a backend has responded.
+    /// Records that a request has stayed with a backend, even if it has failed there.
     pub(crate) fn restore(&self, way: WayId) {
         self.skipped.lock().remove(&way);
     }
