@@ -48,6 +48,9 @@ rules:
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [get, list, watch]
+- apiGroups: [multicluster.x-k8s.io]
+  resources: [serviceimports]
+  verbs: [get, list, watch]
 # Certificates, trust bundles and credentials. meshgate reads only those that other objects refer to, by name.
 # Users choose the names, so the rule cannot be narrower.
 - apiGroups: [""]
@@ -95,6 +98,10 @@ rules:
 - apiGroups: [gateway.networking.k8s.io]
   resources: [gateways/finalizers]
   verbs: [update]
+# To report on a route that its standby is in use, and on a workload that it sleeps or wakes.
+- apiGroups: [""]
+  resources: [events]
+  verbs: [create]
 # To verify the tokens of joining nodes.
 - apiGroups: [authentication.k8s.io]
   resources: [tokenreviews]

@@ -332,6 +332,11 @@ ambient:
     # Further init containers, as in a pod's `initContainers`.
     extraInitContainers: []
 
+scaleToZero:
+  # Lets the leader scale idle Deployments and StatefulSets to zero and back, if they have the label `meshgate.dev/sleep-after`.
+  # Reconcilers may then read and scale all workloads of the served namespaces. See docs/guides/scale-to-zero.md.
+  enabled: false
+
 lowPorts:
   # Lets gateways bind ports below 1024, as root with NET_BIND_SERVICE. The address modes `host` and `pool` imply it.
   enabled: false

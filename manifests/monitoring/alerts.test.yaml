@@ -824,3 +824,87 @@ tests:
     eval_time: 1h
     exp_samples:
     - {labels: '{alertname="MeshgateSeriesOverflow"}', value: 1}
+
+- name: one route uses its standby for half an hour, and another for two minutes
+  interval: 1m
+  input_series:
+  - *a
+  - {series: 'meshgate_standby_requests_total{instance="a:15020",route="shop/cart",backend="shop/spare:80",cause="no_endpoints"}', values: 1+5x29 150x30}
+  - {series: 'meshgate_standby_requests_total{instance="a:15020",route="shop/pay",backend="shop/spare:80",cause="unreachable"}', values: 0x7 50 100x51}
+  alert_rule_test:
+  - {alertname: MeshgateStandbyInUse, eval_time: 9m, exp_alerts: []}
+  - {alertname: MeshgateStandbyInUse, eval_time: 40m, exp_alerts: []}
+  - alertname: MeshgateStandbyInUse
+    eval_time: 12m
+    exp_alerts: &standby
+    - exp_labels: {severity: warning, route: shop/cart, backend: 'shop/spare:80'}
+      exp_annotations:
+        summary: A route keeps using a standby backend
+        description: Requests to shop/cart go to the standby shop/spare:80. Run `meshctl analyze`.
+        runbook_url: docs/guides/failover.md#see-a-standby-in-use
+  - {alertname: MeshgateStandbyInUse, eval_time: 19m, exp_alerts: *standby}
+  promql_expr_test:
+  - expr: *fired
+    eval_time: 1h
+    exp_samples:
+    - {labels: '{alertname="MeshgateStandbyInUse"}', value: 1}
+
+- name: single waits fail, of a request, a stream and a pod's connection; failures from before the first scrape do not count
+  interval: 1m
+  input_series:
+  - *a
+  - {series: 'meshgate_http_requests_total{instance="a:15020",backend="shop/old:80",reason="wait_expired"}', values: 7x60}
+  - {series: 'meshgate_http_requests_total{instance="a:15020",backend="shop/cart:80",reason="wait_expired"}', values: _x10 1x39 2x10}
+  - {series: 'meshgate_streams_total{instance="a:15020",backend="shop/db:5432",reason="wait_limit"}', values: _x20 1x40}
+  - {series: 'meshgate_workload_connections_total{instance="a:15020",destination="shop/db",reason="wait_expired"}', values: _x30 1x30}
+  alert_rule_test:
+  - {alertname: MeshgateWaitFailing, eval_time: 2m, exp_alerts: []}
+  - {alertname: MeshgateWaitFailing, eval_time: 18m, exp_alerts: []}
+  - alertname: MeshgateWaitFailing
+    eval_time: 11m
+    exp_alerts:
+    - exp_labels: {severity: warning, backend: 'shop/cart:80', reason: wait_expired}
+      exp_annotations:
+        summary: Traffic has waited in vain for an endpoint
+        description: Traffic to shop/cart:80 has failed with wait_expired. Run `meshctl analyze`, and check that its pods start.
+        runbook_url: docs/guides/troubleshooting.md#meshgatewaitfailing
+  - alertname: MeshgateWaitFailing
+    eval_time: 21m
+    exp_alerts:
+    - exp_labels: {severity: warning, backend: 'shop/db:5432', reason: wait_limit}
+      exp_annotations:
+        summary: Traffic has waited in vain for an endpoint
+        description: Traffic to shop/db:5432 has failed with wait_limit. Run `meshctl analyze`, and check that its pods start.
+        runbook_url: docs/guides/troubleshooting.md#meshgatewaitfailing
+  - alertname: MeshgateWaitFailing
+    eval_time: 31m
+    exp_alerts:
+    - exp_labels: {severity: warning, backend: 'shop/db', reason: wait_expired}
+      exp_annotations:
+        summary: Traffic has waited in vain for an endpoint
+        description: Traffic to shop/db has failed with wait_expired. Run `meshctl analyze`, and check that its pods start.
+        runbook_url: docs/guides/troubleshooting.md#meshgatewaitfailing
+  - alertname: MeshgateWaitFailing
+    eval_time: 51m
+    exp_alerts:
+    - exp_labels: {severity: warning, backend: 'shop/cart:80', reason: wait_expired}
+      exp_annotations:
+        summary: Traffic has waited in vain for an endpoint
+        description: Traffic to shop/cart:80 has failed with wait_expired. Run `meshctl analyze`, and check that its pods start.
+        runbook_url: docs/guides/troubleshooting.md#meshgatewaitfailing
+  promql_expr_test:
+  - expr: *fired
+    eval_time: 1h
+    exp_samples:
+    - {labels: '{alertname="MeshgateWaitFailing"}', value: 1}
+
+- name: a workload sleeps, and a request waits until it has woken
+  interval: 1m
+  input_series:
+  - *a
+  - {series: 'meshgate_sleep_state{instance="a:15020",workload="deployment/shop/cart",state="asleep"}', values: 1x39 stale}
+  - {series: 'meshgate_endpoint_waiters{instance="a:15020",backend="shop/cart:80"}', values: _x40 1 0x19}
+  - {series: 'meshgate_http_errors_total{instance="a:15020",gateway="edge/web",route="shop/cart"}', values: 0x60}
+  - {series: 'meshgate_http_requests_total{instance="a:15020",backend="shop/cart:80",reason="ok"}', values: _x41 1x19}
+  promql_expr_test:
+  - {expr: *fired, eval_time: 1h, exp_samples: []}

@@ -159,6 +159,38 @@ groups:
         Run `meshctl tap --status 5xx --route {{ $labels.route }}`.
       runbook_url: docs/guides/troubleshooting.md#meshgaterouteerrors
 
+  # `for` is longer than the window, so a short failover does not fire it.
+  - alert: MeshgateStandbyInUse
+    expr: sum by (route, backend) (increase(meshgate_standby_requests_total[5m])) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: A route keeps using a standby backend
+      description: Requests to {{ $labels.route }} go to the standby {{ $labels.backend }}. Run `meshctl analyze`.
+      runbook_url: docs/guides/failover.md#see-a-standby-in-use
+
+  # Requests at Gateways, streams, and the connections of enrolled pods, whose destination takes the place of a backend.
+  - record: meshgate:failed_waits:total
+    expr: |
+      sum by (instance, backend, reason) (max without (pod, container) (label_replace(
+        {__name__=~"meshgate_(http_requests|streams|workload_connections)_total", reason=~"wait_expired|wait_limit"},
+        "backend", "$1", "destination", "(.+)"
+      )))
+
+  # A workload that sleeps has little traffic, so one failure counts. A series first appears with that failure, which
+  # increase() misses. It is new only if its peer was scraped before.
+  - alert: MeshgateWaitFailing
+    expr: |
+      group by (backend, reason) (
+        increase(meshgate:failed_waits:total[5m]) > 0
+        or (meshgate:failed_waits:total unless meshgate:failed_waits:total offset 5m) and on (instance) meshgate_build_info offset 5m
+      )
+    labels: {severity: warning}
+    annotations:
+      summary: Traffic has waited in vain for an endpoint
+      description: Traffic to {{ $labels.backend }} has failed with {{ $labels.reason }}. Run `meshctl analyze`, and check that its pods start.
+      runbook_url: docs/guides/troubleshooting.md#meshgatewaitfailing
+
   # A fault of one node affects its tunnels to all others. So each tunnel alert is one alert for the whole mesh, and
   # names some of the tunnels. `offset` requires the same tunnel to stay affected, which a rollout does not cause.
   # In a large mesh, a peer has series for only some of its affected tunnels, so the counts are lower bounds.

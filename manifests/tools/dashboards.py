@@ -188,6 +188,17 @@ def routes() -> Json:
             graph("Ejected endpoints", "For all routes: endpoints taken out of use after consecutive failures.", "ops",
                   {"{{backend}}": top(rate("meshgate_endpoint_ejections_total", by="backend"))}, "No ejections"),
         ],
+        "Standbys, waiting and sleep",
+        [
+            graph("Requests to standbys", "Requests that moved to a standby, and why the backend before it could not serve.", "reqps", {
+                "{{route}} → {{backend}}: {{cause}}":
+                    top(rate("meshgate_standby_requests_total", 'route=~"$route"', by="route, backend, cause") + " > 0"),
+            }, "No standby in use"),
+            graph("Waiting for endpoints", "For all routes and pods: requests and connections that wait until a Service has an endpoint.", "short",
+                  {"{{backend}}": top(gauge("meshgate_endpoint_waiters", by="backend") + " > 0")}, "Nothing waits"),
+            graph("Workloads that may sleep", "In all namespaces: workloads with the label `meshgate.dev/sleep-after`, by their state.", "short",
+                  {"{{state}}": f"count by (state) (group by (workload, state) ({series('meshgate_sleep_state')}))"}, "No such workloads"),
+        ],
         "Latency",
         [
             graph("Request duration", "From the request headers to the end of the response.", "s", percentiles(duration, *chosen)),

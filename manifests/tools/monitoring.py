@@ -31,6 +31,10 @@ from testkit import namespaces, objects, polling, tls
 
 CASES = ALERTS.with_suffix(".test.yaml")
 DASHBOARDS = MANIFESTS / "components/dashboards"
+# Has a section for each alert. An alert's runbook is that section, or a section of another guide.
+ALERT_LIST = "docs/guides/troubleshooting.md"
+# Only a leader on Kubernetes has this metric, so its queries need only be valid. conformance/sleep checks its series.
+KUBERNETES_METRIC = "meshgate_sleep_state"
 # How long an alert may take to fire or resolve. Only a failing test waits this long.
 TIMEOUT = 120
 # Multiplies the time limits of chaos/inpod.
@@ -60,7 +64,9 @@ def check_files(results: Results) -> None:
 
     def has_section(name: str, link: str) -> bool:
         page, _, anchor = link.partition("#")
-        return anchor == name.lower() and f"\n### {name}\n" in (MANIFESTS.parent / page).read_text()
+        headings = re.findall(r"(?m)^#+ (.*)", (MANIFESTS.parent / page).read_text())
+        is_listed = f"\n### {name}\n" in (MANIFESTS.parent / ALERT_LIST).read_text()
+        return is_listed and (page != ALERT_LIST or anchor == name.lower()) and anchor in (one.lower().replace(" ", "-") for one in headings)
 
     links = {name: rule["annotations"]["runbook_url"] for name, rule in alert_rules().items()}
     results.must("every alert links to its section of the guide", [link for name, link in links.items() if not has_section(name, link)])
@@ -68,6 +74,19 @@ def check_files(results: Results) -> None:
 
 def route(name: str, backend: str, host: str | None = None) -> objects.Object:
     return objects.route(f"vault/{name}", "edge", [objects.forward(backend)], hostnames=[host or f"{name}.test"])
+
+
+def standby_route(name: str, backend: str, standby: str) -> list[objects.Object]:
+    rule = {"backendRefs": [{"name": backend, "port": 80}, {"name": standby, "port": 80, "weight": 0}]}
+    policy = {"targetRefs": [{"kind": "HTTPRoute", "name": name}], "backend": {"standby": [{"name": standby}]}}
+    return [objects.route(f"vault/{name}", "edge", [rule], hostnames=[f"{name}.test"]),
+            objects.make(objects.MESHGATE_API, "RoutePolicy", f"vault/{name}", spec=policy)]
+
+
+def waiting_route(name: str) -> list[objects.Object]:
+    """A route to a Service like that of a sleeping workload: it has no endpoints, and its traffic waits."""
+    waits = {"annotations": {"meshgate.dev/wait-for-endpoints": "2s"}}
+    return [route(name, name), objects.make("v1", "Service", f"vault/{name}", waits, spec={"ports": [{"port": 80}]})]
 
 
 def https_gateway(folder: Path, name: str, port: int, days: int) -> list[objects.Object]:
@@ -160,6 +179,7 @@ class Scenario:
         nobody = {"policyTypes": ["Ingress"], "ingress": []}
         cluster.policies = [
             route("spread-web", "spread"), route("cart-web", "cart"), route("new", "empty"),
+            *standby_route("moves", "empty", "near"), *waiting_route("waits"),
             objects.gateway("vault/streams", [objects.listener("main", STREAM_PORT, "TCP")]),
             objects.make("gateway.networking.k8s.io/v1alpha2", "TCPRoute", "vault/streams", spec=streams),
             *https_gateway(cluster.folder, "lasting", 8443, days=90),
@@ -198,6 +218,12 @@ class Scenario:
             self.request("new")()
         transcript.line("broke", "sent five requests, its first and last, to a route without pods")
         self.expect("RouteErrors vault/new")
+
+    def standby_and_wait(self) -> None:
+        print("A standby stays in use, and waits expire", flush=True)
+        with traffic(self.request("moves"), self.request("waits"), self.request("waits")):
+            transcript.line("broke", "sent requests to two Services without pods, one with a standby and one whose traffic waits")
+            self.expect("StandbyInUse vault/moves", "WaitFailing", "RouteErrors vault/waits")
 
     def objects_and_backend(self) -> None:
         print("A backend, a certificate, an object and a disk", flush=True)
@@ -283,7 +309,7 @@ class Scenario:
             return any(all(label in one["metric"] for label in labels) for one in found)
 
         targets = [(panel["title"], target) for panel in dashboard["panels"] for target in panel.get("targets", [])]
-        empty = [f"{title}: {target['expr']}" for title, target in targets if not has_data(target)]
+        empty = [f"{title}: {target['expr']}" for title, target in targets if not has_data(target) and KUBERNETES_METRIC not in target["expr"]]
         self.results.must("every query returns numbers, with the labels of its legend", "\n".join(empty), f"{len(targets)} queries")
 
     def check_labels(self) -> None:
@@ -309,6 +335,7 @@ class Scenario:
         self.start()
         self.healthy()
         self.first_requests_fail()
+        self.standby_and_wait()
         self.objects_and_backend()
         self.packet_loss()
         self.blocked_udp()

@@ -27,6 +27,7 @@ COMPONENTS: dict[str, dict[str, Any]] = {
     "openshift": {"openshift": {"enabled": True}, "ambient": yaml.safe_load((CHART / "presets/openshift.yaml").read_text())["ambient"]},
     "pod-monitor": {"podMonitor": {"enabled": True}},
     "pool": {"addresses": {"mode": "pool", "ranges": ["10.97.1.0/24"], "announced": True}},
+    "scale-to-zero": {"scaleToZero": {"enabled": True}},
     "selinux": {"selinux": {"enabled": True}},
     "service-monitor": {"serviceMonitor": {"enabled": True}},
     "socket-buffers": {"gateway": {"raiseSocketBuffers": True}},
@@ -79,7 +80,7 @@ class SameObjects(unittest.TestCase):
 
     def test_with_components_together(self) -> None:
         self.check("pool", "mesh", "selinux", "openshift", "service-monitor", "alerts", "dashboards")
-        self.check("host", "mesh", "ambient", "startup-taint", "socket-buffers", "selinux", "openshift")
+        self.check("host", "mesh", "ambient", "startup-taint", "scale-to-zero", "socket-buffers", "selinux", "openshift")
 
     def test_generated_files_are_current(self) -> None:
         for file, contents in generated().items():
@@ -333,6 +334,39 @@ class Ambient(unittest.TestCase):
         spec = pod(chart("--set=ambient.enabled=true,ambient.cni.enabled=false"), HELPER)
         self.assertNotIn("cni", json.dumps(spec))
         self.assertEqual(spec["containers"][0]["securityContext"]["capabilities"]["add"], ["SYS_ADMIN", "NET_ADMIN", "NET_RAW"])
+
+
+class ScaleToZero(unittest.TestCase):
+    NEEDED = {(kind, verb) for kind in ("deployments", "statefulsets") for verb in ("list", "watch")} | {
+        ("deployments/scale", "patch"), ("statefulsets/scale", "patch")}
+
+    def granted(self, role, group):
+        rules = [rule for rule in role["rules"] if group in rule["apiGroups"]]
+        return {(resource, verb) for rule in rules for resource in rule["resources"] for verb in rule["verbs"]}
+
+    def test_only_the_switch_lets_reconcilers_see_and_scale_workloads(self) -> None:
+        for values, expected in (({}, set()), (COMPONENTS["scale-to-zero"], self.NEEDED)):
+            self.assertEqual(self.granted(chart(values=values)["ClusterRole/meshgate-reconciler"], "apps"), expected)
+
+    def test_with_a_list_of_namespaces_the_permissions_are_limited_to_it(self) -> None:
+        objects = chart(values={"watchNamespaces": ["shop"], **COMPONENTS["scale-to-zero"]})
+        everywhere, served = objects["ClusterRole/meshgate-reconciler"], objects["Role/meshgate-reconciler-watch"]
+        self.assertEqual(self.granted(served, "apps"), self.NEEDED)
+        self.assertIn(("events", "create"), self.granted(served, ""))
+        self.assertIn(("serviceimports", "watch"), self.granted(served, "multicluster.x-k8s.io"))
+        self.assertEqual(self.granted(everywhere, "apps") | self.granted(everywhere, "multicluster.x-k8s.io"), set())
+        self.assertNotIn(("events", "create"), self.granted(everywhere, ""))
+
+    def test_the_switch_does_not_roll_gateways(self) -> None:
+        self.assertEqual(chart(values=COMPONENTS["scale-to-zero"])[GATEWAY], chart()[GATEWAY])
+
+    def test_the_configuration_key_is_refused_because_it_grants_nothing(self) -> None:
+        result = helm("--set=reconciler.config.kubernetes.scaleToZero=true")
+        self.assertNotEqual(result.returncode, 0)
+        self.assertIn("scaleToZero", result.stderr)
+
+    def test_values_of_a_chart_without_it_still_work(self) -> None:
+        self.assertEqual(chart("--set=scaleToZero=null"), chart())
 
 
 class Monitoring(unittest.TestCase):

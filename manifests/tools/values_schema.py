@@ -170,6 +170,7 @@ RESERVED = {
     "node", "roles", "number", "address", "moreAddresses", "source", "listen", "run", "state", "seeds", "ports",
     "drainLeadSeconds", "drainSeconds", "kubernetes.namespace", "kubernetes.kubeconfig", "kubernetes.trust", "kubernetes.token",
     "kubernetes.gatewayAddresses", "kubernetes.ambient", "kubernetes.watchNamespaces", "kubernetes.startupTaintKey", "ambient",
+    "kubernetes.scaleToZero",
 }
 
 
@@ -386,6 +387,7 @@ def values() -> Schema:
         # Peers may lack the capability for lower ports.
         "ports": fields(dict.fromkeys(configuration("ports")["properties"], integer(1024, 65535))),
         "http3": switch,
+        "scaleToZero": switch,
         "issuerSecret": OPTIONAL_NAME | {"not": {"enum": ["meshgate-ca", "meshgate-ca-rotation"]}},
         "parameters": parameters,
         "extraGatewayClasses": array(fields(extra_class, "name")),

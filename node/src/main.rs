@@ -128,6 +128,9 @@ struct Run {
     /// RESOURCE.GROUP/NAMESPACE/NAME.
     #[arg(long, env = "MESHGATE_ACCEPTED_POLICIES", value_name = "POLICY", value_delimiter = ',')]
     accepted_policies: Vec<PolicyName>,
+    /// Let the leader scale idle workloads to zero and back. Same as `kubernetes: {scaleToZero: true}`.
+    #[arg(long, env = "MESHGATE_SCALE_TO_ZERO")]
+    scale_to_zero: bool,
     /// Take over the sockets of a running gateway of the same node, and hand them to the next one.
     #[arg(long, env = "MESHGATE_HANDOVER")]
     handover: bool,
@@ -203,7 +206,7 @@ impl Run {
         options.issuer_secret = loaded.issuer_secret;
         options.watch_namespaces = loaded.watch_namespaces;
         options.startup_taint_key = loaded.startup_taint_key;
-        options.scales_to_zero = loaded.scales_to_zero;
+        options.scales_to_zero = loaded.scales_to_zero || self.scale_to_zero;
         options.full_metrics_max_nodes = loaded.full_metrics_max_nodes;
         let filter =
             self.access_log_filter.filter(|text| !text.trim().is_empty()).map(|text| text.parse::<OutcomeFilter>());

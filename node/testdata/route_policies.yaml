@@ -75,7 +75,10 @@ variants:
   underscoresInHeaders: true
   hideErrors: {codes: [403, "502-504"], interceptBackend: true}
   corsHandling: IngressNginx
-  backend: {unverifiedTLS: true, loadBalancing: {type: ConsistentHash, hashKey: {type: URI}}}
+  backend:
+    unverifiedTLS: true
+    loadBalancing: {type: ConsistentHash, hashKey: {type: URI}}
+    standby: [{name: spare}, {kind: XBackend, name: west, namespace: edge}]
 - targetSelectors:
   - {kind: HTTPRoute, matchLabels: {access: staff}, matchExpressions: [{key: tier, operator: NotIn, values: [public]}]}
   exemptions: [{hosts: ["*.shop.example"], methods: [GET], paths: [{type: Exact, value: /healthz}, {value: /static}]}]
@@ -185,6 +188,8 @@ invalid:
 - [backend.loadBalancing.hashKey, {backend: {loadBalancing: {type: ConsistentHash}}}]
 - [backend.loadBalancing.hashKey.name, {backend: {loadBalancing: {type: ConsistentHash, hashKey: {type: Query, name: "a}$b"}}}}]
 - [backend.slowStart, {backend: {slowStart: 2h}}]
+- [backend.standby, {backend: {standby: [{name: a}, {name: b}, {name: c}, {name: d}, {name: e}]}}]
+- ["backend.standby[0].kind", {backend: {standby: [{kind: Pod, name: a}]}}]
 - [backend.healthCheck.interval, {backend: {healthCheck: {interval: 10ms}}}]
 - [backend.healthCheck.timeout, {backend: {healthCheck: {timeout: 6s}}}]
 - [backend.healthCheck.statuses, {backend: {healthCheck: {statuses: [200]}}}]

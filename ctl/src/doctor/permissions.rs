@@ -33,6 +33,17 @@ const EVERYWHERE: &[Rule] = &[
 /// What a reconciler needs in each namespace that it serves.
 const SERVED_NAMESPACES: &[Rule] = &[(WRITE, "", "services", ""), (WRITE, "discovery.k8s.io", "endpointslices", "")];
 
+/// What a reconciler needs in each namespace that it serves, unless [`AMBIENT`] asks for it in all.
+const EVENTS: &[Rule] = &[(&["create"], "", "events", "")];
+
+/// What a reconciler needs in each namespace that it serves, to scale workloads to zero and back.
+const SCALE_TO_ZERO: &[Rule] = &[
+    (&["list", "watch"], "apps", "deployments", ""),
+    (&["list", "watch"], "apps", "statefulsets", ""),
+    (&["patch"], "apps", "deployments/scale", ""),
+    (&["patch"], "apps", "statefulsets/scale", ""),
+];
+
 /// What a reconciler needs in its own namespace.
 const OWN_NAMESPACE: &[Rule] = &[
     (&["create"], "coordination.k8s.io", "leases", ""),
@@ -143,7 +154,7 @@ fn needs(all: &[Value], definitions: &Definitions, own_namespace: &str) -> Vec<N
         };
     let has_helper = workloads::of_part(all, HELPER).next().is_some();
     for reconciler in workloads::of_part(all, RECONCILER) {
-        let is_ambient = has_helper || enrolls(reconciler);
+        let is_ambient = has_helper || is_on(reconciler, "MESHGATE_ENROLLMENT");
         let served = watch_scope::namespaces(reconciler).unwrap_or_else(|| vec![""]);
         let namespaces = |is_everywhere: bool| if is_everywhere { &[""] } else { served.as_slice() };
         for &kind in ObjectKind::ALL.iter().filter(|&&kind| !crds::is_absent(definitions, kind)) {
@@ -159,7 +170,10 @@ fn needs(all: &[Value], definitions: &Definitions, own_namespace: &str) -> Vec<N
             add(reconciler, own_namespace, &["patch"], "", "configmaps", &format!("{FURTHER_NODE_RECORDS}{number}"));
         }
         let ambient: &[Rule] = if is_ambient { AMBIENT } else { &[] };
-        let in_served = served.iter().flat_map(|&namespace| [(namespace, SERVED_NAMESPACES), (namespace, ADMISSION)]);
+        let events: &[Rule] = if is_ambient { &[] } else { EVENTS };
+        let scaling: &[Rule] = if is_on(reconciler, "MESHGATE_SCALE_TO_ZERO") { SCALE_TO_ZERO } else { &[] };
+        let of_served = [SERVED_NAMESPACES, ADMISSION, events, scaling];
+        let in_served = served.iter().flat_map(|&namespace| of_served.map(|rules| (namespace, rules)));
         for (namespace, rules) in in_served.chain([("", EVERYWHERE), (own_namespace, OWN_NAMESPACE), ("", ambient)]) {
             for &(verbs, group, resource, name) in rules {
                 add(reconciler, namespace, verbs, group, resource, name);
@@ -173,9 +187,10 @@ fn needs(all: &[Value], definitions: &Definitions, own_namespace: &str) -> Vec<N
     needs
 }
 
-fn enrolls(reconciler: &Value) -> bool {
+/// Whether an environment variable of a reconciler is `true`.
+fn is_on(reconciler: &Value, variable: &str) -> bool {
     let containers = items(reconciler, "/spec/template/spec/containers").iter();
-    containers.flat_map(|it| items(it, "/env")).any(|it| it["name"] == "MESHGATE_ENROLLMENT" && it["value"] == "true")
+    containers.flat_map(|it| items(it, "/env")).any(|it| it["name"] == variable && it["value"] == "true")
 }
 
 /// Creates a SubjectAccessReview for each need, and returns the results.
@@ -212,8 +227,11 @@ pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, definitions:
     let (minor, major): (Vec<&Need>, Vec<&Need>) = denied.map(|(need, _)| need).partition(|it| it.is_for_admission());
     let (bundles, major): (Vec<&Need>, Vec<&Need>) =
         major.into_iter().partition(|it| it.resource == ObjectKind::ClusterTrustBundle.plural());
+    let (imports, major): (Vec<&Need>, Vec<&Need>) =
+        major.into_iter().partition(|it| it.resource == ObjectKind::ServiceImport.plural());
     let (records, major): (Vec<&Need>, Vec<&Need>) =
         major.into_iter().partition(|it| it.name.starts_with(FURTHER_NODE_RECORDS));
+    let (events, major): (Vec<&Need>, Vec<&Need>) = major.into_iter().partition(|it| it.resource == "events");
     check
         .passes(format!("the service accounts have all {} permissions that they need", needs.len()))
         .problem(
@@ -237,9 +255,21 @@ pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, definitions:
         )
         .problem(
             Status::Warning,
+            "the reconciler cannot read ServiceImports",
+            describe(&imports),
+            "Add these permissions to the reconciler's role before you refer to a ServiceImport.",
+        )
+        .problem(
+            Status::Warning,
             "the reconciler cannot record thousands of removed Nodes",
             describe(&records),
             "Add these permissions to the reconciler's Role if your cluster replaces thousands of Nodes in four days.",
+        )
+        .problem(
+            Status::Warning,
+            "the reconciler cannot create Events",
+            describe(&events),
+            "Add this permission to the reconciler's roles, so that `kubectl describe` shows what meshgate reports.",
         )
 }
 

@@ -31,6 +31,9 @@
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]
   verbs: [get, list, watch]
+- apiGroups: [multicluster.x-k8s.io]
+  resources: [serviceimports]
+  verbs: [get, list, watch]
 - apiGroups: [""]
   resources: [configmaps, secrets]
   verbs: [get, list, watch]
@@ -71,9 +74,20 @@
 - apiGroups: [gateway.networking.k8s.io]
   resources: [gateways/finalizers]
   verbs: [update]
+- apiGroups: [""]
+  resources: [events]
+  verbs: [create]
 - apiGroups: [authentication.k8s.io]
   resources: [tokenreviews]
   verbs: [create]
+{{- if (.Values.scaleToZero).enabled }}
+- apiGroups: [apps]
+  resources: [deployments, statefulsets]
+  verbs: [list, watch]
+- apiGroups: [apps]
+  resources: [deployments/scale, statefulsets/scale]
+  verbs: [patch]
+{{- end }}
 {{- end }}
 
 {{/* The reconcilers' rules as a JSON object, divided between the whole `cluster` and each watched `namespace`. */}}

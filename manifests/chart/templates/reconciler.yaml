@@ -61,6 +61,9 @@ spec:
         envFrom: {{- toYaml . | nindent 8 }}
         {{- end }}
         env:
+        {{- if (.Values.scaleToZero).enabled }}
+        - {name: MESHGATE_SCALE_TO_ZERO, value: "true"}
+        {{- end }}
         {{- if .Values.ambient.enabled }}
         - {name: MESHGATE_ENROLLMENT, value: "true"}
         {{- if .Values.ambient.acceptBypassedPolicies }}

@@ -107,7 +107,7 @@ rules:
 - apiGroups: [networking.k8s.io]
   resources: [servicecidrs]
   verbs: [list, watch]
-# To say on a pod why it cannot be enrolled.
+# To say on a pod why it cannot be enrolled. With watchNamespaces, the main rule for Events does not cover every pod.
 - apiGroups: [""]
   resources: [events]
   verbs: [create]

@@ -98,10 +98,10 @@ impl WorkloadScaler {
         registry: &mut Registry,
     ) -> Self {
         let (states, scalings) = (Family::default(), Family::default());
-        // metrics.md#leader: gauge by workload, state
+        // metrics.md#configuration: gauge by workload, state
         let help = "1 for the state of each workload that may sleep: `awake`, `closing`, `asleep` or `waking`";
         registry.register("meshgate_sleep_state", help, states.clone());
-        // metrics.md#leader: counter by action
+        // metrics.md#configuration: counter by action
         let help = "Times that this leader has scaled a workload to zero (`sleep`) or up from zero (`wake`)";
         registry.register("meshgate_sleep_scalings", help, scalings.clone());
         WorkloadScaler { leader, gateways, namespaces, states, scalings }
