@@ -37,11 +37,14 @@ mod ports;
 mod rate_limits;
 mod request_headers;
 mod revocation;
+mod service_imports;
 mod standalone;
+mod standby;
 #[path = "../support/mod.rs"]
 mod support;
 mod traces;
 mod traffic;
 mod trust_bundles;
 mod wait;
+mod waiting;
 mod zones;

@@ -24,6 +24,7 @@ mod model;
 mod peer;
 mod pod_starts;
 mod relays;
+mod sleep;
 mod sync;
 mod world;
 

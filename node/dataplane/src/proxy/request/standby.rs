@@ -151,17 +151,16 @@ impl<'a> Movable<'_, 'a> {
             return Turn::Skipped(exchange, cause);
         }
         match dispatch::send(self.request, prepared, self.interim, exchange, None, round).await {
-            Ok(response) => {
-                standbys.restore(way);
-                Turn::Ended(Box::new(response))
-            }
             Err(unserved) if unserved.may_move => {
                 if cause_of(unserved.failure) == MoveCause::Unreachable {
                     standbys.skip(way);
                 }
                 Turn::Unserved(unserved)
             }
-            Err(unserved) => Turn::Ended(Box::new(unserved.reply(context))),
+            sent => {
+                standbys.restore(way);
+                Turn::Ended(Box::new(sent.unwrap_or_else(|unserved| unserved.reply(context))))
+            }
         }
     }
 }
