@@ -74,7 +74,7 @@ impl Description {
         }
         if problems.is_empty() {
             let backends = self.endpoints.iter().flat_map(unready_backends);
-            problems.extend(backends.map(|backend| format!("no ready endpoint for service/{backend}")));
+            problems.extend(backends.map(|backend| format!("no ready endpoint for {}", kinds::backend(backend))));
         }
         if self.gateways.as_ref().is_some_and(|it| it.outcome() == Outcome::Finding) {
             problems.push("a listener is not bound".to_owned());
@@ -90,7 +90,9 @@ impl Description {
 
 fn unready_backends(listed: &Endpoints) -> BTreeSet<&String> {
     let mut backends = BTreeSet::from_iter(listed.endpoints.iter().map(|it| &it.backend).chain(&listed.empty_backends));
-    for endpoint in listed.endpoints.iter().filter(|it| ["ready", "failing"].contains(&it.state.as_str())) {
+    // An entry without an address stands for the pod that the backend's traffic would wait for.
+    let can_serve = |state: &str, address: &str| ["ready", "failing"].contains(&state) || address.is_empty();
+    for endpoint in listed.endpoints.iter().filter(|it| can_serve(&it.state, &it.address)) {
         backends.remove(&endpoint.backend);
     }
     backends
@@ -195,6 +197,10 @@ fn has_listeners(object: &Object) -> bool {
     matches!(object.kind, "Gateway" | "IngressClass")
 }
 
+fn is_backend(object: &Object) -> bool {
+    matches!(object.kind, "Service" | "ServiceImport")
+}
+
 fn has_rules(object: &Object) -> bool {
     object.kind.ends_with("Route") || object.kind == "Ingress"
 }
@@ -232,9 +238,9 @@ async fn endpoints(mesh: &Mesh, object: &Object) -> Result<Option<Endpoints>, Fa
     let mut request = ListEndpointsRequest::default();
     if has_rules(object) {
         request.route = format!("{}/{}", object.namespace, object.name);
-    } else if object.kind == "Service" {
+    } else if is_backend(object) {
         request.namespace.clone_from(&object.namespace);
-        request.service.clone_from(&object.name);
+        request.service = kinds::service_name(object.kind, &object.name);
     } else if object.kind == "Pod" {
         request.namespace.clone_from(&object.namespace);
     } else {
@@ -251,9 +257,9 @@ async fn endpoints(mesh: &Mesh, object: &Object) -> Result<Option<Endpoints>, Fa
 
 /// For a route or a Service. A peer that does not record failures counts as missing.
 async fn recent_failures(mesh: &Mesh, object: &Object) -> Result<Option<ListRouteFailuresResponse>, Failure> {
-    let name = format!("{}/{}", object.namespace, object.name);
+    let name = format!("{}/{}", object.namespace, kinds::service_name(object.kind, &object.name));
     let fetched = match object.kind {
-        "Service" => route_failures::fetch(mesh, "", &name).await,
+        _ if is_backend(object) => route_failures::fetch(mesh, "", &name).await,
         _ if has_rules(object) => route_failures::fetch(mesh, &name, "").await,
         _ => return Ok(None),
     };
@@ -266,7 +272,7 @@ async fn recent_failures(mesh: &Mesh, object: &Object) -> Result<Option<ListRout
         }
         result => result?,
     };
-    response.failures.retain(|it| object.kind == "Service" || it.kind == object.kind);
+    response.failures.retain(|it| is_backend(object) || it.kind == object.kind);
     Ok(Some(response))
 }
 

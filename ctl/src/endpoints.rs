@@ -23,7 +23,9 @@ const AFTER_HELP: &str = "\
 IN-FLIGHT is the sum over the peers that send to the endpoint, and LATENCY the mean of their
 averages. EJECTED counts those that avoid it after failures. -o wide has a row for each such peer.
 The state `unhealthy` means that the endpoint fails the health check of a RoutePolicy, and `failing`
-that the requests of some rule to its backend keep failing. The last errors then follow the table.";
+that the requests of some rule to its backend keep failing. The last errors then follow the table.
+A backend without pods is `asleep`, `waking` or `closing` if meshgate scales it to zero, and `waiting`
+if its traffic waits for another autoscaler.";
 
 /// Flags of `meshctl endpoints`.
 #[derive(clap::Args)]
@@ -31,7 +33,7 @@ that the requests of some rule to its backend keep failing. The last errors then
 pub struct Args {
     /// Show only this Service, as service/NAMESPACE/NAME[:PORT], NAMESPACE/NAME or NAME
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
-    #[arg(value_parser = |text: &str| Selector::parse(text, &["Service"]))]
+    #[arg(value_parser = |text: &str| Selector::parse(text, &["Service", "ServiceImport"]))]
     service: Option<Selector>,
     /// Show only the backends of this route or Ingress, as KIND/NAMESPACE/NAME or NAMESPACE/NAME
     #[arg(long, value_parser = Selector::route)]
@@ -56,8 +58,12 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         let backends = response.endpoints.iter().map(|it| &it.backend).chain(&response.empty_backends);
         let listed = BTreeSet::from_iter(backends.map(|backend| service(backend)));
         let is_listed = |Finding { object, .. }: &Finding| {
-            matches!(object.kind.as_str(), "Service" | "XBackend")
-                && listed.contains(&kinds::reference("Service", &object.namespace, &object.name))
+            matches!(object.kind.as_str(), "Service" | "XBackend" | "ServiceImport")
+                && listed.contains(&kinds::reference(
+                    "Service",
+                    &object.namespace,
+                    &kinds::service_name(&object.kind, &object.name),
+                ))
         };
         let mut endpoints = Endpoints::from(response);
         // With --watch, the age of an error would print it again every second.
@@ -108,7 +114,8 @@ fn request(args: &Args) -> Result<ListEndpointsRequest, Failure> {
         },
         route => route.as_ref().map(Selector::filter).unwrap_or_default(),
     };
-    let service = args.service.as_ref().map(|service| service.name.clone()).unwrap_or_default();
+    let service =
+        args.service.as_ref().map(|it| kinds::service_name(it.kind.unwrap_or_default(), &it.name)).unwrap_or_default();
     Ok(ListEndpointsRequest { namespace, service, route })
 }
 
@@ -130,7 +137,7 @@ impl Listing for Endpoints {
             }
         }
         for backend in &self.empty_backends {
-            let mut cells = vec![plain(format!("service/{backend}")), Cell::new("<none>", Tint::Bad)];
+            let mut cells = vec![plain(kinds::backend(backend)), Cell::new("<none>", Tint::Bad)];
             cells.resize(columns.len(), plain(""));
             view.rows.push(Row::new(service(backend), backend.clone(), cells));
         }
@@ -148,7 +155,7 @@ impl Listing for Endpoints {
 
 /// `service/shop/cart` for `shop/cart:80`.
 fn service(backend: &str) -> String {
-    format!("service/{}", backend.rsplit_once(':').map_or(backend, |(service, _)| service))
+    kinds::backend(backend.rsplit_once(':').map_or(backend, |(service, _)| service))
 }
 
 /// An endpoint as the peers of `loads` see it.
@@ -166,7 +173,7 @@ fn row(endpoint: &Endpoint, loads: &[Load], wide: bool) -> Row {
     };
     let sum = |figure: fn(&Load) -> u32| plain(loads.iter().map(figure).map(u64::from).sum::<u64>().to_string());
     let mut cells = vec![
-        plain(format!("service/{}", endpoint.backend)),
+        plain(kinds::backend(&endpoint.backend)),
         plain(&endpoint.address),
         text(&pod),
         text(&endpoint.node),

@@ -102,9 +102,9 @@ fn gaps() -> Vec<(&'static str, &'static str, Value)> {
         ("XBackend without port.number", "", backend("HTTP", json!({}))),
         ("More than 64 tracing.attributes", "", experimental("XTelemetryPolicy", telemetry)),
         (
-            "Backends other than Services and XBackends",
+            "Backends other than Services, XBackends and ServiceImports",
             BACKEND,
-            json!({"group": "multicluster.x-k8s.io", "kind": "ServiceImport"}),
+            json!({"group": "example.com", "kind": "Bucket"}),
         ),
         (
             "ExternalName Services, and XBackends with a hostname",

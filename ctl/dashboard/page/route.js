@@ -18,6 +18,8 @@ import { sum, watchTraffic } from "./traffic.js";
 const ENDPOINTS_POLL_MS = 2000;
 const POLICIES_POLL_MS = 500;
 const MAX_LISTED = 6;
+/** The states of a backend whose traffic would wait for a pod. They are no faults. */
+const WITHOUT_POD = ["asleep", "waking", "closing", "waiting"];
 
 /** @type {View} */
 export function routeView(root, signal, name) {
@@ -141,6 +143,7 @@ function endpointsTable() {
   const state = ({ state, address, loads }) => {
     const ejecting = loads.filter((load) => load.ejected).map((load) => load.node);
     if (ejecting.length) return badge(`ejected by ${some(ejecting, 3)}`, "bad");
+    if (WITHOUT_POD.includes(state)) return badge(state, "");
     return badge(state, state === "ready" ? "good" : address && state === "terminating" ? "warn" : "bad");
   };
   /** @param {EndpointInfo} endpoint */

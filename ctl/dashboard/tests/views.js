@@ -32,6 +32,27 @@ export default {
     await tab.hasRow("Findings", /MG\d+ .*absent/);
   },
 
+  async "a route shows that its backend waits for a pod, and that its standby is in use"({ tab, mesh }) {
+    const metadata = { name: "reports", namespace: "shop", annotations: { "meshgate.dev/wait-for-endpoints": "1m" } };
+    const reports = route("reports", "/reports", "reports");
+    reports.spec.rules[0].backendRefs.push({ name: "cart", port: 80, weight: 0 });
+    mesh.put("81-standby.yaml", [
+      reports,
+      { apiVersion: "v1", kind: "Service", metadata, spec: { ports: [{ port: 80 }] } },
+      policy("RoutePolicy", "shop/reports", { targetRefs: [{ kind: "HTTPRoute", name: "reports" }], backend: { standby: [{ name: "cart" }] } }),
+    ]);
+    try {
+      await tab.go("Routes");
+      await tab.page.getByRole("link", { name: "httproute/shop/reports" }).click();
+      await tab.hasRow("Rules", /service\/shop\/cart:80 standby/);
+      await tab.hasRow("Endpoints", /^service\/shop\/reports:80 .*\| waiting /);
+      await mesh.sendRaw("/reports");
+      await tab.hasRow("Findings", /MG0515 .*shop\/cart:80/);
+    } finally {
+      mesh.remove("81-standby.yaml");
+    }
+  },
+
   async "the map shows nodes, tunnels and their traffic"({ tab }) {
     await tab.go("Nodes");
     await tab.hasRow("Nodes", /^node-\w leader \| serving /);

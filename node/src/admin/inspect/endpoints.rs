@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use futures_util::StreamExt;
 use meshgate_core::balance::EndpointState;
+use meshgate_core::sleep::SleepState;
 use meshgate_core::snapshot::Key;
 use meshgate_core::table::{ServingEndpoint, Table};
 use meshgate_identity::NodeName;
@@ -23,6 +24,8 @@ const UNHEALTHY: &str = "unhealthy";
 /// The state of an endpoint that is ready according to Kubernetes, but at which the requests of a rule keep failing.
 const FAILING: &str = "failing";
 const READY: &str = "ready";
+/// The state of a backend whose traffic waits until another autoscaler has started a pod.
+const WAITING: &str = "waiting";
 
 /// A port of a Service that the request selects.
 struct Backend {
@@ -104,14 +107,13 @@ pub(super) async fn list(
     let applied = service.state.context.configured()?;
     let (mut listing, mut empty_backends) = (Listing::new(), Vec::new());
     for backend in backends(&applied.table, &request) {
-        for endpoint in &backend.endpoints {
-            let info = describe(&backend.name, endpoint);
-            let always = backend.routed || !request.service.is_empty();
-            listing.insert((info.backend.clone(), info.address.clone()), (info, always));
+        let always = backend.routed || !request.service.is_empty();
+        let awaited = awaited_endpoint(&applied.table, &backend);
+        if backend.routed && backend.endpoints.is_empty() && awaited.is_none() {
+            empty_backends.push(backend.name.clone());
         }
-        let waits = applied.table.endpoint_wait(&backend.service).is_some();
-        if backend.routed && backend.endpoints.is_empty() && !waits {
-            empty_backends.push(backend.name);
+        for info in backend.endpoints.iter().map(|it| describe(&backend.name, it)).chain(awaited) {
+            listing.insert((info.backend.clone(), info.address.clone()), (info, always));
         }
     }
     let (mut budget, mut missing) = (Budget(MAX_RESPONSE_BYTES), Vec::new());
@@ -164,6 +166,18 @@ fn describe(backend: &str, ServingEndpoint { endpoint, zone, ready }: &ServingEn
         state: if *ready { READY } else { "terminating" }.to_owned(),
         loads: Vec::new(),
     }
+}
+
+/// An entry without an address, for a backend that may have no ready endpoint because its traffic waits for one. A workload
+/// that is awake should have one.
+fn awaited_endpoint(table: &Table, backend: &Backend) -> Option<pb::EndpointInfo> {
+    table.endpoint_wait(&backend.service).filter(|_| !backend.endpoints.iter().any(|it| it.ready))?;
+    let state = match table.sleep_state(&backend.service) {
+        Some(SleepState::Awake) => return None,
+        Some(state) => state.to_string(),
+        None => WAITING.to_owned(),
+    };
+    Some(pb::EndpointInfo { backend: backend.name.clone(), state, ..Default::default() })
 }
 
 /// Adds a node's loads, as far as they fit. Endpoints that this peer does not list are ignored. `suspects` gets the endpoints
