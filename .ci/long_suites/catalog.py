@@ -14,6 +14,7 @@ EMPTY = cluster()
 GATEWAYS = cluster(install="--bin {bin}")
 MESH = cluster(install="--bin {bin} --mesh")
 AMBIENT = cluster(2, "--bin {bin} --ambient")
+SCALING = cluster(2, "--bin {bin} --ambient --scale-to-zero")
 
 NAMESPACES = ("root", "ip", "nft")
 API_SERVER = ("root", "go", "ip", "openssl")
@@ -59,7 +60,7 @@ KUBERNETES = [
           cluster=Cluster(("conformance/cluster up --proxy-mode iptables",))),
     Suite("ci-cluster", "The tests that need an API server, and a short form of this group", 45, ["bash .ci/run cluster"], ("cargo",), OWN_CLUSTER),
     Suite("tutorial", "Both tutorials, from the release folder", 10, ["conformance/getting-started --release {release}"], ("helm", "jq"), EMPTY),
-    Suite("guides", "The guides, on the sample application", 15, ["conformance/guides --bin {bin}"], ("curl", "jq", "openssl"), AMBIENT),
+    Suite("guides", "The guides, on the sample application", 15, ["conformance/guides --bin {bin}"], ("curl", "jq", "openssl"), SCALING),
     Suite("helm-values", "Helm 3 and 4 apply every change of values", 8,
           ["conformance/cluster build", "conformance/helm-values --bin {bin}"], API_SERVER),
     Suite("namespaces", "Reconcilers that are limited to a list of namespaces", 5,
@@ -74,6 +75,7 @@ KUBERNETES = [
     Suite("gateway-api-move", "The guide from Ingress to the Gateway API, under load", 5, ["conformance/gateway-api-move --bin {bin}"], cluster=GATEWAYS),
     Suite("ambient", "The ambient mesh with real programs", 20, ["conformance/ambient"], WORKLOADS, AMBIENT),
     Suite("continuity", "Connections between strict pods through rollouts and crashes", 15, ["conformance/continuity"], WORKLOADS, AMBIENT),
+    Suite("sleep", "Traffic that waits, and workloads that sleep and wake", 15, ["conformance/sleep --bin {bin}"], ("curl", *WORKLOADS), SCALING),
     Suite("nodes", "Nodes that change, leave and return", 15, ["conformance/nodes --bin {bin}"], cluster=AMBIENT),
     Suite("strict-mode", "The guide to default deny, under load", 8, ["conformance/strict-mode --bin {bin}"], cluster=AMBIENT),
     Suite("network-policies", "Kubernetes' NetworkPolicy tests", 40, ["conformance/network-policies"], cluster=AMBIENT, measured=True),
@@ -101,6 +103,8 @@ FAULTS = [
           (*NAMESPACES, "node")),
     Suite("differential", "The mesh against the plain network, through every outage", 10,
           ["chaos/differential --bin {bin}/meshgate --outages --timeout 60"], NAMESPACES),
+    Suite("failover", "Standbys between two meshes, and against nginx's backup servers", 8, ["chaos/failover --bin {bin}/meshgate"],
+          (*NAMESPACES, "go", "nginx", "openssl", "curl")),
     Suite("real-clients", "2,000 scripts of gRPC clients and Chromium, against direct calls", 75,
           ["chaos/clients --bin {bin}/meshgate --scripts 2000 --jobs 2"],
           (*NAMESPACES, "openssl", "go", "javac", "mvn", "npm", "chromium-headless-shell")),

@@ -63,11 +63,11 @@ class Stream:
             self.receive()
 
 
-def connect(address: str, port: int, websocket: bool) -> Stream:
+def connect(address: str, port: int, websocket: bool, host: str = "web.test", timeout: float = TIMEOUT) -> Stream:
     """Opens a stream and makes one round trip on it."""
-    stream = Stream(socket.create_connection((address, port), TIMEOUT), websocket)
+    stream = Stream(socket.create_connection((address, port), timeout), websocket)
     if websocket:
-        stream.socket.sendall(UPGRADE)
+        stream.socket.sendall(UPGRADE.replace(b"web.test", host.encode()))
         stream.expected = b"\r\n\r\n"
         while stream.expected:
             stream.receive()

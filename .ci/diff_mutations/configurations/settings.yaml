@@ -111,6 +111,18 @@ balancing:
   requests:
     - headers: [{user: a}, {user: b}, {user: c}, {user: d}, {user: e}, {user: f}, {user: a, mock-status: 503}, {user: a, mock-status: 503}, {user: a}]
 
+standby:
+  uses: policy
+  objects:
+    Service/empty: {ports: [{port: 80}]}
+    HTTPRoute/app:
+      rules:
+        - filters: [{type: ExtensionRef, extensionRef: {group: meshgate.dev, kind: RoutePolicy, name: policy}}]
+          backendRefs: [{name: empty, port: 80}, {name: app, port: 80, weight: 0}, {name: app2, port: 80, weight: 0}]
+    RoutePolicy/policy: {backend: {standby: [{kind: Service, name: app, namespace: default}]}}
+  requests:
+    - url: /
+
 health-checks:
   uses: policy
   objects:
