@@ -189,7 +189,7 @@ invalid:
 - [backend.loadBalancing.hashKey.name, {backend: {loadBalancing: {type: ConsistentHash, hashKey: {type: Query, name: "a}$b"}}}}]
 - [backend.slowStart, {backend: {slowStart: 2h}}]
 - [backend.standby, {backend: {standby: [{name: a}, {name: b}, {name: c}, {name: d}, {name: e}]}}]
-- ["backend.standby[0].kind", {backend: {standby: [{kind: Pod, name: a}]}}]
+- [backend.standby.0.kind, {backend: {standby: [{kind: Pod, name: a}]}}]
 - [backend.healthCheck.interval, {backend: {healthCheck: {interval: 10ms}}}]
 - [backend.healthCheck.timeout, {backend: {healthCheck: {timeout: 6s}}}]
 - [backend.healthCheck.statuses, {backend: {healthCheck: {statuses: [200]}}}]

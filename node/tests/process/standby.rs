@@ -80,11 +80,11 @@ fn route(rules: &[String]) -> String {
 #[test]
 fn a_request_moves_only_if_no_pod_has_received_it() {
     let folder = tempfile::tempdir().unwrap();
-    let (spare, at_spare) = recording_pod("127.229.0.9:0", "spare", 200);
-    let (failing, _) = recording_pod("127.229.0.9:0", "failing", 503);
-    let (breaking, _) = recording_pod("127.229.0.9:0", "breaking", 0);
-    let (copies, at_copies) = recording_pod("127.229.0.9:0", "copies", 200);
-    let closed = |port| Some(SocketAddr::from(([127, 229, 0, 10], port)));
+    let (spare, at_spare) = recording_pod("127.211.0.9:0", "spare", 200);
+    let (failing, _) = recording_pod("127.211.0.9:0", "failing", 503);
+    let (breaking, _) = recording_pod("127.211.0.9:0", "breaking", 0);
+    let (copies, at_copies) = recording_pod("127.211.0.9:0", "copies", 200);
+    let closed = |port| Some(SocketAddr::from(([127, 211, 0, 10], port)));
     let mirror = "filters: [{type: RequestMirror, requestMirror: {backendRef: {name: copies, port: 80}}}, \
                   {type: RequestHeaderModifier, requestHeaderModifier: {add: [{name: x-rule, value: set}]}}]";
     let denies = "filters: [{type: ExternalAuth, externalAuth: {protocol: HTTP, http: {}, backendRef: {name: denying, port: 80}}}]";
@@ -99,7 +99,7 @@ fn a_request_moves_only_if_no_pod_has_received_it() {
         rule("hopeless", "", "", &["dead"]),
         rule("unnamed", "", "", &["copies"]),
     ];
-    let denying = recording_pod("127.229.0.9:0", "denying", 403).0;
+    let denying = recording_pod("127.211.0.9:0", "denying", 403).0;
     let with_pods =
         [("spare", spare), ("failing", failing), ("breaking", breaking), ("copies", copies), ("denying", denying)];
     let mut objects = Vec::from(with_pods.map(|(name, pod)| service(name, Some(pod))));
@@ -111,7 +111,7 @@ fn a_request_moves_only_if_no_pod_has_received_it() {
         route(&rules),
     ]);
     declare(folder.path(), "", &objects);
-    let peer = Peer::start(folder.path(), 229, &[], "");
+    let peer = Peer::start(folder.path(), 211, &[], "");
     peer.wait_until_serving();
     let at = peer.at(HTTP);
 
@@ -151,12 +151,12 @@ fn a_request_moves_only_if_no_pod_has_received_it() {
     };
     assert_eq!([peer.metric(&moves("no_endpoints")), peer.metric(&moves("unreachable"))], [1, 3]);
 
-    recording_pod("127.229.0.10:81", "recovered", 200);
+    recording_pod("127.211.0.10:81", "recovered", 200);
     peer.eventually("the skipped backend is tried again", || get(&at, "/refusing").unwrap().1 == "recovered");
     assert_eq!(get(&at, "/refusing").unwrap().1, "recovered");
 
     // A backend that accepts is no longer skipped, even if it gives no response.
-    recording_pod("127.229.0.10:82", "breaking", 0);
+    recording_pod("127.211.0.10:82", "breaking", 0);
     peer.eventually("the backend gets a request", || post(&at, "/large", 10).contains("upstream_broken"));
     assert!(post(&at, "/large", 10).contains("upstream_broken"));
 }

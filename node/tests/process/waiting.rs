@@ -39,7 +39,7 @@ fn traffic_waits_until_a_pod_accepts_it() {
     let cart = Service::new("default", "cart", "TCPRoute");
     let objects = [waiting("cart", "1m", ""), cart.route(Some("tcp"))];
     declare(folder.path(), &format!("{{name: tcp, port: {TCP}, protocol: TCP}}"), &objects);
-    let peer = Peer::start(folder.path(), 230, &[], "");
+    let peer = Peer::start(folder.path(), 212, &[], "");
     peer.wait_until_serving();
     let clients = [(HTTP, 10 << 20), (TCP, 10)].map(|(port, length)| {
         let at = peer.at(port);
@@ -51,11 +51,11 @@ fn traffic_waits_until_a_pod_accepts_it() {
     peer.eventually("a client that leaves frees its place", || waiters(&peer, "cart") == 2);
 
     // A terminating pod gets nothing, and a ready one may not listen yet.
-    let (old, at_old) = recording_pod("127.230.0.9:0", "old", 200);
+    let (old, at_old) = recording_pod("127.212.0.9:0", "old", 200);
     let terminating = cart
         .slice(old, Some(1))
         .replace(", nodeName: n1", ", conditions: {ready: false, serving: true, terminating: true}");
-    let new: SocketAddr = "127.230.0.10:8080".parse().unwrap();
+    let new: SocketAddr = "127.212.0.10:8080".parse().unwrap();
     manifests::write(folder.path(), "pods", &manifests::join(&[terminating, cart.slice(new, None)]));
     peer.eventually("the pod has refused", || peer.metric("meshgate_picks_total{via=\"direct\"}") >= 4);
     let (_, at_new) = recording_pod(&new.to_string(), "new", 200);
@@ -82,7 +82,7 @@ fn the_wait_and_the_number_of_waiters_are_bounded() {
         closed.to_owned(),
     ];
     declare(folder.path(), "", &objects);
-    let peer = Peer::start(folder.path(), 231, &["prlimit", "--nofile=1024"], "");
+    let peer = Peer::start(folder.path(), 228, &["prlimit", "--nofile=1024"], "");
     peer.wait_until_serving();
     let reply = |path: &str| get(&peer.at(HTTP), path).unwrap();
     for (path, status, reason) in [

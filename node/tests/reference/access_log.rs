@@ -8,6 +8,9 @@ use crate::{peer, source};
 /// The fields that hold other fields, or that are not written.
 const CONTAINERS: [&str; 3] = ["record", "judged", "selection"];
 
+/// Only the line of a request that has moved to a standby has this field.
+const ONLY_AFTER_A_MOVE: &str = "standby";
+
 fn type_name(rust_type: &str) -> String {
     if let Some(inner) = rust_type.strip_prefix("Option<") {
         return format!("{} or null", type_name(inner.strip_suffix('>').unwrap()));
@@ -34,7 +37,7 @@ fn the_page_describes_every_field() {
     page.assert_current();
 
     let line: Value = serde_json::from_str(&peer::OUTPUT.access_log).unwrap();
-    page.assert_lists("Field", line.as_object().unwrap().keys());
+    page.assert_lists("Field", line.as_object().unwrap().keys().map(String::as_str).chain([ONLY_AFTER_A_MOVE]));
     for row in page.rows("Field") {
         let (field, documented) = (&row[0], row[1].as_str());
         let matches = match &line[field] {

@@ -201,7 +201,11 @@ fn objects() -> BTreeMap<&'static str, Vec<Value>> {
     BTreeMap::from([
         (
             "customresourcedefinitions",
-            ObjectKind::ALL.iter().filter(|it| it.group().contains("gate")).map(crd).collect(),
+            ObjectKind::ALL
+                .iter()
+                .filter(|it| it.group().contains("gate") || it.group().contains("multicluster"))
+                .map(crd)
+                .collect(),
         ),
         ("daemonsets", vec![workload("base/gateway.yaml"), workload("base/reconciler.yaml")]),
         ("pods", NODES.map(pod).into()),

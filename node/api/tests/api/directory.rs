@@ -346,7 +346,7 @@ fn the_demo_loads_without_findings() {
     assert_eq!(findings, []);
     let count = |kind| objects.iter().filter(|object| object.meta.object.kind == kind).count();
     assert_eq!((count(ObjectKind::Gateway), count(ObjectKind::HttpRoute), count(ObjectKind::Ingress)), (3, 8, 1));
-    assert_eq!((count(ObjectKind::Service), count(ObjectKind::EndpointSlice)), (8, 8));
+    assert_eq!((count(ObjectKind::Service), count(ObjectKind::EndpointSlice)), (9, 9));
     assert_eq!((count(ObjectKind::Secret), count(ObjectKind::Namespace)), (1, 5));
 }
 
