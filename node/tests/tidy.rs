@@ -38,7 +38,7 @@ const FOLDER_LAYERS: &[(&str, &[&[&str]])] = &[
             &["exchange"],
             &["policy", "state"],
             &["transport"],
-            &["telemetry"],
+            &["availability", "telemetry"],
             &["trust_anchors"],
             &["client_chain", "local_reply", "origin", "reason"],
         ],

@@ -2,7 +2,6 @@
 
 mod gateway;
 mod leader;
-mod messages;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,11 +12,12 @@ use meshgate_control::LeaderHandle;
 use meshgate_dataplane::proxy::ProxyContext;
 use meshgate_identity::NodeName;
 use meshgate_replica::gossip::Members;
+use meshgate_replica::replicate::availability::{IDLE_TIMES, REPORT_DEMAND, REPORT_STANDBYS};
 use meshgate_replica::replicate::new_pods::decode;
 use meshgate_replica::replicate::{Applied, ForwardError, ForwardHandler, MeshRpcClient};
 use tokio::sync::watch;
 
-use self::messages::{IDLE_TIMES, REPORT_DEMAND, REPORT_STANDBYS};
+pub(super) use self::leader::scale_workloads;
 
 /// Timeout of each call.
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);

@@ -5,19 +5,17 @@ use std::thread::JoinHandle;
 use std::time::Instant;
 
 use anyhow::Context;
-use arc_swap::ArcSwap;
 use meshgate_ambient::peer::CapturedPods;
 use meshgate_config::{Config, Role};
 use meshgate_control::elect::KnownEpochs;
 use meshgate_control::{LeaderHandle, ReconcileConfig, start_with_keys};
 use meshgate_core::compile::Settings;
 use meshgate_core::snapshot::SnapshotId;
-use meshgate_core::table::{Locality, Table};
+use meshgate_core::table::Locality;
 use meshgate_dataplane::edge;
-use meshgate_dataplane::proxy::ProxyContext;
 use meshgate_identity::{EpochSigner, KeyStore, LeaderKey, MeshCa, MeshTls, MeshVerifier, NodeName, Workloads};
 use meshgate_replica::gossip::{GossipConfig, GossipHandle, INTERVAL, Members};
-use meshgate_replica::replicate::{self, Dialer, ForwardHandler, Handles, MeshRpcClient, ReplicaConfig};
+use meshgate_replica::replicate::{self, Dialer, Handles, MeshRpcClient, ReplicaConfig};
 use meshgate_runtime::drain::Drain;
 use meshgate_runtime::handover::Handover;
 use meshgate_runtime::telemetry::Telemetry;
@@ -27,23 +25,21 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 use tracing::info;
 
+use super::data_plane::DataPlane;
 use super::discovery::TrustSource;
 use super::enrollment::{self, Enrollment, Issuer};
 use super::live_report::follow_live;
 use super::peer_directory::PeerPublisher;
 use super::renew::{Renewal, RenewalAlarm};
 use super::takeover::Takeover;
-use super::workloads::{Certifier, IssuingHandler, WorkloadCertifier};
+use super::workloads::{Certifier, WorkloadCertifier};
 use super::{
-    RunOptions, Tasks, adapters, availability, candidate, data_plane, discovery, key_sets, new_pods, node_metadata,
-    pod_failures, published_state, ready, views, wiring, workloads,
+    RunOptions, Tasks, adapters, availability, candidate, data_plane, discovery, forwarded_calls, key_sets, new_pods,
+    node_metadata, pod_failures, published_state, ready, views, wiring, workloads,
 };
 use crate::admin::AdminContext;
-use crate::admin::ambient::PodReporter;
-use crate::admin::heads::HeadReporter;
 use crate::admin::http::Health;
-use crate::admin::inspect::{Inspector, NodeReporter, NodeState};
-use crate::admin::leader::NeverLeads;
+use crate::admin::inspect::{Inspector, NodeState};
 use crate::admin::metrics::{StateCollector, full_metrics_max_nodes};
 use crate::admin::service::AdminApi;
 use crate::admin::socket::AdminSocket;
@@ -98,7 +94,7 @@ pub(super) async fn build(
     tasks.spawn_ok("listener keys", unused);
 
     let mut handles = Vec::new();
-    let data = match config.has(Role::Gateway) {
+    let mut data = match config.has(Role::Gateway) {
         true => {
             let tunnel = (tunnel.clone(), tunnel_runner);
             data_plane::start(&base, &mesh.replica, &peers, tunnel, head, tasks, &mut handles)?
@@ -106,24 +102,12 @@ pub(super) async fn build(
         false => data_plane::none(&base, &mesh.replica, tunnel_runner, tasks, &mut handles)?,
     };
     tasks.spawn_ok("members", peers.run(members.clone()));
+    base.report_to_leader(&mut data, &mesh.peer, tasks);
     let keys = config.has(Role::Gateway).then(|| Arc::clone(&base.keys));
     follow_live(tasks, (data.live.clone(), data.captured), &data.pods, keys, &mesh.replica, live_sender);
-    base.announce_pods(data.ambient.clone(), &mesh, members.clone(), tasks);
-    if let Some(requests) = data.key_requests {
-        let calls = key_sets::request_refreshes(requests, mesh.caller.clone(), members.clone(), drain.clone());
-        tasks.spawn_ok("key set requests", calls);
-    }
 
-    let peer = availability::Peer {
-        caller: mesh.caller.clone(),
-        members: members.clone(),
-        applied: mesh.replica.applied.clone(),
-    };
-    data.proxy
-        .iter()
-        .for_each(|proxy| tasks.spawn_ok("availability", peer.clone().report(Arc::clone(proxy), drain.clone())));
     let leader = match config.has(Role::Reconciler) {
-        true => Some(base.reconciler(&mesh, members.clone(), tasks).await?),
+        true => Some(base.reconciler(&mesh, tasks).await?),
         false => None,
     };
     base.maintain_membership(&cluster, &mesh.replica, leader.clone(), tasks).await?;
@@ -138,7 +122,7 @@ pub(super) async fn build(
         followers: mesh.replica.followers,
         members,
         leader,
-        caller: mesh.caller,
+        caller: mesh.peer.caller.clone(),
         verifier: mesh.verifier,
         readiness: readiness.clone(),
         surroundings: data.surroundings,
@@ -146,13 +130,8 @@ pub(super) async fn build(
     };
     let admin = base.admin_api(context, tasks);
     base.watch_capacity(Arc::clone(&admin.context), tunnel.metrics().clone(), tasks);
-    let others = forward_handler(&admin, base.ca(), mesh.replica.table, data.ambient);
-    mesh.forward.set(Arc::new(availability::Handler {
-        peer,
-        proxy: data.proxy,
-        leader: admin.context.leader.clone(),
-        others,
-    }));
+    let issuer = base.ca().map(|ca| (ca, mesh.replica.table));
+    mesh.forward.set(forwarded_calls::handler(&admin, issuer, mesh.peer, data.proxy, data.ambient));
     takeover.start(tasks, Arc::clone(&readiness), drain.clone());
     let health = Health { telemetry: base.telemetry, readiness };
     handles.push(wiring::admin_thread(tasks, admin_sockets, admin, health, drain.clone())?);
@@ -163,38 +142,8 @@ pub(super) async fn build(
 struct Replication {
     replica: Handles,
     forward: wiring::LateForward,
-    caller: MeshRpcClient,
+    peer: availability::Peer,
     verifier: Arc<MeshVerifier>,
-}
-
-/// The handler of forwarded calls: those for the leader, reports on this node, and certificate requests if this process
-/// has the CA.
-fn forward_handler(
-    admin: &AdminApi,
-    ca: Option<MeshCa>,
-    table: Arc<ArcSwap<Table>>,
-    ambient: Option<Arc<ProxyContext>>,
-) -> Arc<dyn ForwardHandler> {
-    let others: Arc<dyn ForwardHandler> = match admin.context.reconciler_service() {
-        Some(service) => Arc::new(service),
-        None => Arc::new(NeverLeads),
-    };
-    let others = Arc::new(key_sets::RefreshHandler { leader: admin.context.leader.clone(), others });
-    let followers = admin.context.followers.clone();
-    let others = Arc::new(new_pods::Handler::new(
-        admin.context.leader.clone(),
-        followers,
-        admin.context.members.clone(),
-        ambient,
-        others,
-    ));
-    let others = Arc::new(HeadReporter { context: Arc::clone(&admin.context), others });
-    let others = Arc::new(PodReporter { data_plane: Arc::clone(&admin.context.surroundings), others });
-    let others: Arc<dyn ForwardHandler> = Arc::new(NodeReporter { inspector: Arc::clone(&admin.inspector), others });
-    match ca {
-        Some(ca) => Arc::new(IssuingHandler { ca, table, others }),
-        None => others,
-    }
 }
 
 impl<'a> Base<'a> {
@@ -241,19 +190,25 @@ impl<'a> Base<'a> {
         }
     }
 
-    /// Starts telling the leader about this node's new pods, if it has the ambient mesh.
-    fn announce_pods(
-        &self,
-        proxy: Option<Arc<ProxyContext>>,
-        mesh: &Replication,
-        members: watch::Receiver<Arc<Members>>,
-        tasks: &mut Tasks,
-    ) {
-        let Some(proxy) = proxy else { return };
-        let (instance, applied) = (self.member.identity.instance(), mesh.replica.applied.clone());
-        let client = new_pods::Client { proxy, instance, caller: mesh.caller.clone(), members, applied };
-        let running = new_pods::run(client, self.workloads.clone(), self.handover.clone(), self.drain.clone());
-        tasks.spawn_ok("new pods", running);
+    /// Starts a gateway's calls to the leader: about new pods, key sets, waiting traffic and standbys.
+    fn report_to_leader(&self, data: &mut DataPlane, peer: &availability::Peer, tasks: &mut Tasks) {
+        if let Some(proxy) = data.ambient.clone() {
+            let availability::Peer { caller, members, applied } = peer.clone();
+            let client =
+                new_pods::Client { proxy, instance: self.member.identity.instance(), caller, members, applied };
+            let running = new_pods::run(client, self.workloads.clone(), self.handover.clone(), self.drain.clone());
+            tasks.spawn_ok("new pods", running);
+        }
+        if let Some(requests) = data.key_requests.take() {
+            let (caller, members) = (peer.caller.clone(), peer.members.clone());
+            tasks.spawn_ok(
+                "key set requests",
+                key_sets::request_refreshes(requests, caller, members, self.drain.clone()),
+            );
+        }
+        if let Some(proxy) = data.proxy.clone() {
+            tasks.spawn_ok("availability", peer.clone().report(proxy, self.handover.clone(), self.drain.clone()));
+        }
     }
 
     /// Starts maintaining the workload certificates of this node's pods.
@@ -404,7 +359,8 @@ impl<'a> Base<'a> {
         if self.config.has(Role::Gateway) {
             self.certify_pods(&replica, &caller, members.clone(), tasks);
         }
-        Ok(Replication { replica, forward, caller, verifier })
+        let peer = availability::Peer { caller, members: members.clone(), applied: replica.applied.clone() };
+        Ok(Replication { replica, forward, peer, verifier })
     }
 
     fn readiness(
@@ -443,12 +399,10 @@ impl<'a> Base<'a> {
     /// Runs for election and leads when elected.
     async fn reconciler(
         &self,
-        Replication { replica, caller, .. }: &Replication,
-        members: watch::Receiver<Arc<Members>>,
+        Replication { replica, peer, .. }: &Replication,
         tasks: &mut Tasks,
     ) -> anyhow::Result<LeaderHandle> {
-        let peer =
-            availability::Peer { caller: caller.clone(), members: members.clone(), applied: replica.applied.clone() };
+        let members = peer.members.clone();
         let ca = self.ca().context("this process does not hold the mesh's CA, so it can't lead")?;
         let sealing_key = Some(self.keys.keep(&ca.sealing_key())?);
         let settings = Settings { sealing_key, ..self.config.compile_settings()? };
@@ -493,7 +447,8 @@ impl<'a> Base<'a> {
         };
         let (leader, leading) = start_with_keys(config, self.member.issuer.key_source(), terms, self.drain.clone());
         leader.set_has_outside_issuer(self.options.issuer_secret.is_some());
-        self.scale_workloads(&leader, peer, tasks).await?;
+        availability::scale_workloads((self.config, self.options), &leader, peer, &self.telemetry, self.drain, tasks)
+            .await?;
         tasks.spawn("reconciler", leading);
         let fetcher = self.telemetry.register(|registry| leader.key_set_fetcher(resolver, registry));
         tasks.spawn_ok("key sets", fetcher.run(self.drain.clone()));

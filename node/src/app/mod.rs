@@ -10,6 +10,7 @@ mod capacity;
 mod data_plane;
 mod discovery;
 mod enrollment;
+mod forwarded_calls;
 mod issuer;
 mod key_sets;
 mod live_report;

@@ -3,7 +3,8 @@
 //! There are three entry points: [`handle()`] for HTTP requests of clients, [`PodHost`] for streams that other peers
 //! send through the tunnel, and [`Layer4Session`] for TCP, TLS and UDP routes.
 //!
-//! The folders are layered. Each imports only from those below it, except that `policy` and `state` use each other.
+//! The folders are layered. Each imports only from those below it, except that `policy` and `state` use each
+//! other, and so do `availability` and `telemetry`.
 //!
 //! | folder | job |
 //! |---|---|
@@ -17,8 +18,10 @@
 //! | [`state`] | what lives for a process, a thread or a connection |
 //! | [`transport`] | connections to pods and to other peers |
 //! | [`client_chain`] | verifies and describes a client's certificate |
+//! | [`availability`] | traffic that waits for an endpoint, skipped backends, and the use of Services that may sleep |
 //! | [`telemetry`] | access log, metrics, traces, tap and top |
 
+mod availability;
 mod client_chain;
 mod compat;
 mod exchange;
@@ -36,6 +39,7 @@ mod transport;
 mod trust_anchors;
 mod upstream;
 
+pub use availability::{Availability, StandbyUse};
 pub(crate) use client_chain::{RevocationCache, Revocations, parse as parse_certificate};
 pub use exchange::client_body::ClientBody;
 pub(crate) use exchange::grpc::{GrpcProtocol, is_trailers_only};
@@ -51,7 +55,6 @@ pub use policy::authorization::UNKNOWN_POD_GRACE;
 pub use request::{handle, refuse};
 pub(crate) use request::{refuse_input, short};
 pub use state::authentication::Authentication;
-pub use state::availability::{Availability, StandbyUse};
 pub use state::caller::Caller;
 pub use state::client_certificate::{ForwardedCertificate, PresentedChain};
 pub use state::clock::Clock;

@@ -10,6 +10,7 @@
 
 mod acks;
 mod apply;
+pub mod availability;
 mod client;
 mod delta_log;
 mod expected;

@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use meshgate_core::snapshot::SnapshotId;
-use meshgate_dataplane::proxy::{ProxyContext, StandbyUse};
+use meshgate_dataplane::proxy::ProxyContext;
 use meshgate_replica::replicate::ForwardError;
+use meshgate_replica::replicate::availability::{
+    REPORT_DEMAND, REPORT_STANDBYS, Services, encode_idle_times, encode_services, encode_standbys,
+};
 use meshgate_replica::replicate::new_pods::decode;
 use meshgate_runtime::drain::{Drain, Phase};
-use meshgate_wire::key_to_proto;
-use prost::Message;
+use meshgate_runtime::handover::Handover;
 use tokio::time::{sleep, timeout};
 
-use super::messages::{IdleTimes, REPORT_DEMAND, REPORT_STANDBYS, Services, StandbyMessage, Standbys};
 use super::{CALL_TIMEOUT, Peer};
 
 /// How often the use of the Services that may sleep is sampled. A workload sleeps up to this much later than it could.
@@ -28,10 +29,11 @@ const PEERS_PER_INTERVAL: usize = 500;
 
 impl Peer {
     /// Runs until [`Phase::Cut`]. Nothing wakes it periodically while no Service waits, may sleep or uses a standby.
-    pub(in crate::app) async fn report(self, proxy: Arc<ProxyContext>, drain: Drain) {
+    pub(in crate::app) async fn report(self, proxy: Arc<ProxyContext>, handover: Handover, drain: Drain) {
+        let is_leaving = || !handover.is_active() || drain.phase() > Phase::Serving;
         tokio::select! {
             () = self.release_waiters(&proxy) => {}
-            () = self.sample_use(&proxy) => {}
+            () = self.sample_use(&proxy, is_leaving) => {}
             () = self.report_demand(&proxy) => {}
             () = self.report_standbys(&proxy) => {}
             () = drain.reached(Phase::Cut) => {}
@@ -45,11 +47,15 @@ impl Peer {
         }
     }
 
-    async fn sample_use(&self, proxy: &ProxyContext) {
+    /// The leader does not ask a process that is being replaced, so such a process reports the traffic that it still has.
+    async fn sample_use(&self, proxy: &ProxyContext, is_leaving: impl Fn() -> bool) {
         let mut applied = self.applied.clone();
         let may_sleep = || proxy.table.load().services_that_may_sleep().next().is_some();
         while applied.wait_for(|_| may_sleep()).await.is_ok() {
-            proxy.availability().sample_use(&proxy.table.load());
+            let used = proxy.availability().sample_use(&proxy.table.load());
+            if is_leaving() {
+                used.iter().for_each(|service| proxy.availability().want(service));
+            }
             sleep(SAMPLE_INTERVAL).await;
         }
     }
@@ -63,7 +69,7 @@ impl Peer {
             };
             if !services.is_empty()
                 && let Err(error) =
-                    self.call_leader(REPORT_DEMAND, &Services::new(&services, SnapshotId::default())).await
+                    self.call_leader(REPORT_DEMAND, encode_services(&services, SnapshotId::default())).await
             {
                 meshgate_runtime::warn_throttled!("cannot ask the leader to wake a workload: {error}");
                 availability.repeat_demand(&services);
@@ -73,30 +79,26 @@ impl Peer {
     }
 
     async fn report_standbys(&self, proxy: &ProxyContext) {
-        let message = |it: StandbyUse| StandbyMessage {
-            route: Some(key_to_proto(&it.route)),
-            rule: it.rule as u32,
-            standby: it.standby,
-        };
         loop {
             proxy.availability().standby_use().await;
-            let uses = Vec::from_iter(proxy.availability().take_standby_uses().into_iter().map(message));
+            let uses = proxy.availability().take_standby_uses();
             if uses.is_empty() {
                 continue;
             }
             let factor = self.members.borrow().all().len().div_ceil(PEERS_PER_INTERVAL).max(1) as u32;
             let interval_seconds = STANDBY_INTERVAL_SECONDS * factor;
+            let uses = uses.into_iter().map(|it| (it.route, it.rule, it.standby));
             // A report that is lost is made up for by the next.
-            let _ = self.call_leader(REPORT_STANDBYS, &Standbys { uses, interval_seconds }).await;
+            let _ = self.call_leader(REPORT_STANDBYS, encode_standbys(uses, interval_seconds)).await;
             sleep(Duration::from_secs(interval_seconds.into())).await;
         }
     }
 
-    async fn call_leader(&self, method: &str, message: &impl Message) -> Result<Bytes, ForwardError> {
+    async fn call_leader(&self, method: &str, body: Bytes) -> Result<Bytes, ForwardError> {
         let members = self.members.borrow().clone();
         let leader = members.leader().and_then(|claim| members.node(&claim.node));
         let leader = &leader.ok_or_else(|| ForwardError::Unavailable("no leader is known".to_owned()))?.facts;
-        self.caller.forward(&leader.node, leader.sync, method, message.encode_to_vec().into(), CALL_TIMEOUT).await
+        self.caller.forward(&leader.node, leader.sync, method, body, CALL_TIMEOUT).await
     }
 
     /// Responds only once this peer's table has closed what the leader has closed.
@@ -111,6 +113,6 @@ impl Peer {
             return Err(ForwardError::Timeout);
         }
         let idle = proxy.availability().idle_times(&proxy.table.load(), &services.into_keys());
-        Ok(IdleTimes { millis: idle.iter().map(|time| time.as_millis() as u64).collect() }.encode_to_vec().into())
+        Ok(encode_idle_times(&idle))
     }
 }

@@ -67,16 +67,19 @@ impl Demand {
         }
     }
 
-    /// A Service that is seen for the first time counts as just used, because another process may have served it.
-    pub(super) fn sample(&self, table: &Table, now: Instant) {
-        let mut samples = self.samples.lock();
+    /// Returns the Services that have been used since the last sample. That includes each one that is seen for the first
+    /// time, because another process may have served it.
+    pub(super) fn sample(&self, table: &Table, now: Instant) -> Vec<Key> {
+        let (mut samples, mut used) = (self.samples.lock(), Vec::new());
         samples.retain(|service, _| table.sleep_state(service).is_some());
         for service in table.services_that_may_sleep() {
             let reading = table.service_use(service);
             if samples.get(service).is_none_or(|earlier| reading.follows_traffic(earlier.reading)) {
                 samples.insert(service.clone(), Sample { reading, used_at: now });
+                used.push(service.clone());
             }
         }
+        used
     }
 
     pub(super) fn idle_time(&self, service: &Key) -> Duration {

@@ -6,6 +6,7 @@ pub(crate) mod waiters;
 
 use std::time::{Duration, Instant};
 
+use meshgate_core::sleep::SleepState;
 use meshgate_core::snapshot::Key;
 use meshgate_core::table::Table;
 use prometheus_client::registry::Registry;
@@ -18,7 +19,7 @@ use crate::proxy::telemetry::metrics::SeriesLimits;
 
 /// The traffic that waits for an endpoint or moves to a standby, and the use of the Services that may sleep.
 pub struct Availability {
-    waiters: Waiters,
+    pub(crate) waiters: Waiters,
     demand: Demand,
     pub(crate) standbys: Standbys,
 }
@@ -34,8 +35,8 @@ impl Availability {
         self.waiters.release(table);
     }
 
-    /// Records that traffic needs a Service that has no endpoint for it, so that its workloads wake.
-    pub(crate) fn want(&self, service: &Key) {
+    /// Records that traffic needs a Service, so that the leader wakes its workloads or keeps them awake.
+    pub fn want(&self, service: &Key) {
         self.demand.want(service, Instant::now());
     }
 
@@ -57,11 +58,14 @@ impl Availability {
         self.demand.repeat(services);
     }
 
-    /// Notes which of the Services that may sleep have been used since the last call.
-    pub fn sample_use(&self, table: &Table) {
+    /// Notes which of the Services that may sleep have been used since the last call, and returns those that are awake.
+    pub fn sample_use(&self, table: &Table) -> Vec<Key> {
         let now = Instant::now();
-        self.demand.sample(table, now);
+        let mut used = self.demand.sample(table, now);
         self.waiters.services().iter().for_each(|service| self.demand.want(service, now));
+        // The removal of a pod looks like traffic.
+        used.retain(|service| table.sleep_state(service) == Some(SleepState::Awake));
+        used
     }
 
     /// For how long this peer has certainly not used each Service.

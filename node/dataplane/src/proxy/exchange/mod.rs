@@ -27,8 +27,8 @@ use meshgate_http::relay::Ending;
 use meshgate_http::replay::FailureWatch;
 use meshgate_tunnel::StreamIdCell;
 
+use super::availability::standbys::MoveCause;
 use super::reason::{DENIED_BY_PEER, REVOKED};
-use super::state::availability::standbys::MoveCause;
 use super::state::context::{ConnectionInfo, LocalState};
 use super::state::limits::ConcurrencyPermit;
 use super::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, text};

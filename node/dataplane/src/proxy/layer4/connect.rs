@@ -24,7 +24,6 @@ use crate::proxy::policy::admitted::PassedRules;
 use crate::proxy::policy::authorization::{ActiveStream, Leg};
 use crate::proxy::policy::permits::Permit;
 use crate::proxy::reason::{DENIED_BY_PEER, LOW_MEMORY, STRICT_NO_TUNNEL};
-use crate::proxy::state::availability::waiters::EndpointWait;
 use crate::proxy::state::view::View;
 use crate::proxy::telemetry::backend_log::BackendId;
 use crate::proxy::telemetry::metrics::{OK, Via};
@@ -37,6 +36,7 @@ use crate::proxy::transport::tunnel::RemoteError;
 use crate::proxy::upstream::attempt::{Attempt, AttemptError, Broken, NodeFailure};
 use crate::proxy::upstream::attempts::{Attempts, Next, Outcome, Plan, Recorded, Timing};
 use crate::proxy::upstream::destination::TABLE_POLL_INTERVAL;
+use crate::proxy::upstream::endpoint_wait::EndpointWait;
 use crate::proxy::upstream::failure::Failure;
 use crate::proxy::upstream::retry::{Purpose, RetryPolicy};
 

@@ -11,13 +11,13 @@ use meshgate_http::relay::Interim;
 use meshgate_http::replay::Replay;
 
 use super::dispatch;
+use crate::proxy::availability::standbys::{MoveCause, WayId};
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::filter::{Checkpoint, FilteredRequest, Routed, backend};
 use crate::proxy::local_reply::{self, LocalReply};
-use crate::proxy::state::availability::standbys::{MoveCause, WayId};
 use crate::proxy::telemetry::backend_log::BackendId;
 use crate::proxy::telemetry::metrics::backend_name;
 use crate::proxy::upstream::failure::Failure;

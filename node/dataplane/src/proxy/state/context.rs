@@ -31,6 +31,7 @@ use super::policies::PolicyState;
 use super::removed_pods::RemovedPods;
 use super::unknown_addresses::UnknownAddresses;
 use super::view::View;
+use crate::proxy::availability::Availability;
 use crate::proxy::origin::is_captured;
 use crate::proxy::policy::authorization::ConnectionVerdicts;
 use crate::proxy::policy::permits::Permits;
@@ -97,7 +98,7 @@ pub struct ProxyContext {
 
 impl ProxyContext {
     /// The traffic that waits for an endpoint or moves to a standby.
-    pub fn availability(&self) -> &super::availability::Availability {
+    pub fn availability(&self) -> &Availability {
         &self.metrics.availability
     }
 

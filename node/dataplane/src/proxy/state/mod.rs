@@ -3,7 +3,6 @@
 mod announced_pods;
 pub(crate) mod auth_cache;
 pub(crate) mod authentication;
-pub(crate) mod availability;
 pub(crate) mod caller;
 pub(crate) mod client_certificate;
 pub(crate) mod clock;

@@ -29,8 +29,8 @@ use super::mesh_metrics::CallerMetrics;
 use super::route_failures::RouteFailures;
 use super::stream_metrics::StreamMetrics;
 use super::workload_metrics::WorkloadMetrics;
+use crate::proxy::availability::Availability;
 
-use crate::proxy::state::availability::Availability;
 pub(crate) use bounded::{Bounded, Labels, OTHER, SeriesLimits};
 pub(crate) use client_limits::ClientLimit;
 use client_limits::ClientLimits;
@@ -219,6 +219,7 @@ pub struct ProxyMetrics {
     /// Logs backends that fail and recover.
     pub(crate) backends: Arc<BackendLog>,
     pub(crate) failures: RouteFailures,
+    /// Kept here, because the released `ProxyContext` cannot get another field.
     pub(crate) availability: Availability,
     picked: [Counter; 4],
     total: Sums,

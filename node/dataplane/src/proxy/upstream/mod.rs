@@ -6,6 +6,7 @@ pub(crate) mod attempt_timeouts;
 pub(crate) mod attempts;
 pub(crate) mod backend_policy;
 pub(crate) mod destination;
+pub(crate) mod endpoint_wait;
 pub(crate) mod failure;
 pub(crate) mod first_attempt;
 pub(crate) mod forward;

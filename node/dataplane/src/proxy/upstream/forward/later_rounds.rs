@@ -13,12 +13,12 @@ use crate::proxy::exchange::grpc::PodReset;
 use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
 use crate::proxy::local_reply::LocalReply;
-use crate::proxy::state::availability::waiters::EndpointWait;
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::view::View;
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::upstream::attempts::Attempts;
 use crate::proxy::upstream::destination::Destination;
+use crate::proxy::upstream::endpoint_wait::EndpointWait;
 use crate::proxy::upstream::failure::Failure;
 
 /// A request whose attempts with one table have ended without a response.
