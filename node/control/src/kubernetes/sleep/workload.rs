@@ -138,7 +138,7 @@ impl Workload {
 fn period(text: &str) -> Result<Duration, Mistake> {
     parse_duration(text).filter(|period| *period >= MIN_SLEEP_AFTER).ok_or_else(|| Mistake {
         field: format!("metadata.labels[\"{SLEEP_AFTER}\"]"),
-        why: format!("{text:?} is not a duration of at least 10s, such as 15m"),
+        why: format!("{text:?} is not a duration of at least 10s in the units h, m and s, such as 15m or 24h"),
     })
 }
 
