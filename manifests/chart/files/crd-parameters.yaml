@@ -103,8 +103,8 @@ spec:
               generateRequestID:
                 description: >-
                   Whether each HTTP request gets a random X-Request-ID before it is routed. It
-                  replaces a client's value, but not that of a trusted proxy. A change applies to
-                  new connections.
+                  replaces a client's value, but not that of a trusted proxy. A change applies to new
+                  connections.
                 type: boolean
               headerRegexMatch:
                 description: >-

@@ -292,6 +292,36 @@ spec:
                     x-kubernetes-validations:
                     - message: must be at most 1h
                       rule: duration(self) <= duration('1h')
+                  standby:
+                    description: >-
+                      The backends that get a request if its own backend cannot, in order. Each must
+                      be in the rule with weight 0.
+                    items:
+                      properties:
+                        kind:
+                          description: The kind of the backend. The default is Service.
+                          enum:
+                          - Service
+                          - XBackend
+                          - ServiceImport
+                          type: string
+                        name:
+                          description: The name of the backend.
+                          maxLength: 253
+                          minLength: 1
+                          type: string
+                        namespace:
+                          description: >-
+                            The namespace of the backend. It is needed only if a rule has this name in
+                            several namespaces.
+                          maxLength: 63
+                          minLength: 1
+                          type: string
+                      required:
+                      - name
+                      type: object
+                    maxItems: 4
+                    type: array
                   unverifiedTLS:
                     description: >-
                       Whether backends get TLS without a check of their certificates. A
