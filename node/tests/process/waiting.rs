@@ -46,8 +46,10 @@ fn traffic_waits_until_a_pod_accepts_it() {
         spawn(move || post(&at, "/cart", length))
     });
     let leaving = begin_request(&peer, "/cart");
-    peer.eventually("all three wait", || waiters(&peer, "cart") == 3);
-    drop(leaving);
+    let mut leaving_post = connect(&peer.at(HTTP)).unwrap();
+    write!(leaving_post, "POST /cart HTTP/1.1\r\nhost: a.test\r\ncontent-length: 50000\r\n\r\n{:50000}", "").unwrap();
+    peer.eventually("all four wait", || waiters(&peer, "cart") == 4);
+    drop((leaving, leaving_post));
     peer.eventually("a client that leaves frees its place", || waiters(&peer, "cart") == 2);
 
     // A terminating pod gets nothing, and a ready one may not listen yet.
@@ -87,7 +89,7 @@ fn the_wait_and_the_number_of_waiters_are_bounded() {
     let reply = |path: &str| get(&peer.at(HTTP), path).unwrap();
     for (path, status, reason) in [
         ("/brief", 503, "wait_expired"),
-        ("/timed", 504, "timeout"),
+        ("/timed", 504, "timeout: the route's timeout ended before the request was sent"),
         ("/mistaken", 503, "no_endpoints"),
         ("/closed", 403, "client_denied"),
     ] {

@@ -30,6 +30,9 @@ pub use indexed::Reply;
 /// Pipelined bytes that are read ahead while a request is being handled.
 const AHEAD: usize = 16 * 1024;
 
+/// Bytes of a held request's body that are read ahead, to find the end of the connection behind them.
+const AHEAD_OF_HELD: usize = 64 * 1024;
+
 /// Handles the requests of a connection.
 pub trait Service: Sync {
     /// The type of response bodies.
@@ -251,14 +254,18 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Inner<S> {
     /// Resolves when a client that is waiting for its response disconnects. A client that has only half-closed is given
     /// `half_closed` more.
     fn poll_gone(&mut self, deadline: &mut Deadline, half_closed: Duration, cx: &mut Context<'_>) -> Poll<()> {
+        let mut ahead = AHEAD;
         if !self.body.is_done() && !self.abandoned {
-            // The reader of the body will notice a disconnect.
             if !self.waiting.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
                 self.waiting = Some(cx.waker().clone());
             }
-            return Poll::Pending;
+            // The reader of the body will notice a disconnect.
+            if !self.interim.is_held() {
+                return Poll::Pending;
+            }
+            ahead = AHEAD_OF_HELD;
         }
-        while !self.ended && self.input.len() < AHEAD {
+        while !self.ended && self.input.len() < ahead {
             match self.poll_fill(READ_HEAD, cx) {
                 Poll::Pending => return Poll::Pending,
                 Poll::Ready(Err(_)) => return Poll::Ready(()),

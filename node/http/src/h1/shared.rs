@@ -40,8 +40,8 @@ pub(super) struct Inner<S> {
     pub(super) request_number: u64,
     /// The client waits for a 100 before it sends the body.
     pub(super) expects: bool,
-    /// Tells whether the pod sends the 100.
-    interim: Interim,
+    /// Tells whether the pod sends the 100, and whether the request is held.
+    pub(super) interim: Interim,
     /// The client has closed its sending side.
     pub(super) ended: bool,
     /// The body was dropped before its end.

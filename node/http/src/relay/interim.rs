@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use http::{HeaderMap, StatusCode};
 use meshgate_core::sanitize;
@@ -18,6 +18,7 @@ pub struct Interim(Arc<Slot>);
 #[derive(Debug, Default)]
 struct Slot {
     waiting: AtomicUsize,
+    is_held: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -83,6 +84,19 @@ impl Interim {
         self.lock().continue_source != ContinueSource::BodyReader
     }
 
+    /// Runs a wait during which nothing reads the request's body. The connection meanwhile watches for a client that leaves.
+    pub async fn holding<T>(&self, wait: impl Future<Output = T>) -> T {
+        self.0.is_held.store(true, Ordering::Relaxed);
+        let result = wait.await;
+        self.0.is_held.store(false, Ordering::Relaxed);
+        result
+    }
+
+    /// Whether the request is in [`Interim::holding`].
+    pub(crate) fn is_held(&self) -> bool {
+        self.0.is_held.load(Ordering::Relaxed)
+    }
+
     /// Resets the queue for a new request.
     pub fn begin(&self) {
         let mut state = self.lock();
@@ -90,6 +104,7 @@ impl Interim {
         state.keeps_end_to_end_headers = false;
         state.continue_source = ContinueSource::BodyReader;
         state.queue.clear();
+        self.0.is_held.store(false, Ordering::Relaxed);
         self.0.waiting.store(0, Ordering::Relaxed);
     }
 

@@ -4,7 +4,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use http::{HeaderValue, Response};
+use http::{HeaderValue, Response, StatusCode};
 use meshgate_core::snapshot::BackendTarget;
 
 use super::{ATTEMPTS, Forward, Forwarded, Round, attempt_loop};
@@ -20,6 +20,12 @@ use crate::proxy::upstream::attempts::Attempts;
 use crate::proxy::upstream::destination::Destination;
 use crate::proxy::upstream::endpoint_wait::EndpointWait;
 use crate::proxy::upstream::failure::Failure;
+
+const TIMEOUT_BEFORE_SENDING: LocalReply = LocalReply::error(
+    StatusCode::GATEWAY_TIMEOUT,
+    "timeout",
+    "the route's timeout ended before the request was sent to an endpoint, so it is safe to retry",
+);
 
 /// A request whose attempts with one table have ended without a response.
 pub(super) struct Interrupted {
@@ -42,7 +48,9 @@ impl Unserved {
     /// Ends the request with the reply for its failure.
     #[cold]
     pub(crate) fn reply(self, context: &ProxyContext) -> Response<ResponseBody> {
-        let mut response = local_reply_after(context, self.exchange, &self.failure.reply(), self.attempts);
+        let is_unsent = self.failure == Failure::Timeout && self.attempts == 0;
+        let reply = if is_unsent { TIMEOUT_BEFORE_SENDING } else { self.failure.reply() };
+        let mut response = local_reply_after(context, self.exchange, &reply, self.attempts);
         if let Failure::Broken(Fault::Reset(code)) = self.failure {
             response.extensions_mut().insert(PodReset(code));
         }
@@ -113,7 +121,11 @@ impl Forward<'_> {
             return Err(failure);
         }
         let (deadline, began) = (self.plan(exchange).deadline, self.context.clock.now());
-        let result = wait.next_round(self.context, (service.clone(), *port), failure, deadline).await;
+        let waiting = wait.next_round(self.context, (service.clone(), *port), failure, deadline);
+        let result = match self.sender.interim {
+            Some(interim) => interim.holding(waiting).await,
+            None => waiting.await,
+        };
         exchange.record_wait(began);
         result
     }
