@@ -4,12 +4,13 @@
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::sync::Arc;
 
 use futures_util::{StreamExt as _, stream};
 use meshgate_control::ReplicaView as _;
 use meshgate_core::snapshot::{ClientValidationMode, Key, Kind, Listener, Resource, SnapshotId, Transport};
 use meshgate_core::table::{Flow, Origin, RouteExplanation, Sender, Table};
-use meshgate_wire::{decode, decode_extended};
+use meshgate_wire::{decode, decode_resource};
 use rand::prelude::*;
 use serde_json::{Value, json};
 use tokio::runtime::Handle;
@@ -231,8 +232,9 @@ impl Installation {
 
     fn table(&self) -> Table {
         let (_, snapshot) = self.applied.held();
-        let decoded = snapshot.iter().map(|(key, leaf)| (key.clone(), decode_extended(key.kind, &leaf.value).ok()));
-        Table::default().update_extended(SnapshotId::default(), &decoded.collect::<Vec<_>>()).0
+        let decoded =
+            snapshot.iter().map(|(key, leaf)| (key.clone(), decode_resource(key.kind, &leaf.value).ok().map(Arc::new)));
+        Table::default().apply(SnapshotId::default(), &decoded.collect::<Vec<_>>()).0
     }
 
     fn findings(&self) -> BTreeSet<String> {
@@ -409,6 +411,33 @@ async fn an_implicit_route_serves_only_what_the_restricted_service_leaves_open()
     site.publish(&shape.objects()).await;
     let table = site.table();
     assert_eq!(["/open", "/admin"].map(|path| passes(&table, &format!("http://{SECOND_HOST}{path}"))), [true, false]);
+    site.stop_leader().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_service_without_pods_applies_its_restrictions_before_a_request_waits() {
+    let mut objects =
+        Shape { entrance: Entrance::Mesh, restriction: Restriction::Password, level: Level::Route }.objects();
+    objects.retain(|file, _| !["pod", "slice", "second-slice"].contains(file));
+    for file in ["service", "second"] {
+        objects.get_mut(file).unwrap()["metadata"]["annotations"] = json!({"meshgate.dev/wait-for-endpoints": "1m"});
+    }
+    let pods =
+        json!({"targetRefs": [{"kind": "Pod", "selector": {"matchLabels": {"app": "vault"}}}], "action": "ALLOW"});
+    objects.insert("of-pods", worlds::object("AuthorizationPolicy", "shop", "pods", pods));
+    let mut site = Installation::new();
+    // `/open` is public, but the future pods of `second` serve only `/admin`.
+    for (backend, expected) in [("vault", [None, Some(401)]), ("second", [Some(403), Some(401)])] {
+        let rules = json!([{"backendRefs": [{"name": backend, "port": 80}]}]);
+        let alias = json!({"parentRefs": [{"group": "", "kind": "Service", "name": "checker"}], "rules": rules});
+        objects.insert("alias", worlds::object("HTTPRoute", "shop", "alias", alias));
+        objects.get_mut("protected").unwrap()["spec"]["rules"][0]["backendRefs"][0]["name"] = backend.into();
+        site.publish(&objects).await;
+        let table = site.table();
+        let reply = |path| explain(&table, &format!("http://checker.shop{path}")).remove(0).forecast.reply;
+        assert_eq!(["/open", "/admin"].map(|path| reply(path).map(|(status, _)| status)), expected, "{backend}");
+    }
+    assert!(!site.findings().iter().any(|finding| finding.starts_with("MG0356")), "{:?}", site.findings());
     site.stop_leader().await;
 }
 

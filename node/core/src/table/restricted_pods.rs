@@ -183,7 +183,7 @@ impl Table {
             // The filters of a backend run only for the producer's own choice of backends.
             let of_backends = matched.action.backends.iter().flat_map(|backend| &backend.filters);
             if of_backends.into_iter().any(Filter::is_guard)
-                || self.reaches_stricter_backend(other, matched.action, pods)
+                || self.reaches_stricter_backend(other, matched.action, backend, pods)
             {
                 return Err(local_reply::SERVICE_RESTRICTED);
             }
@@ -193,8 +193,15 @@ impl Table {
     }
 
     /// Whether one of `pods` is the backend of a stricter rule, and the matched one would not send it this very path. Rules
-    /// may rewrite paths, so the request's path then says nothing about which rule it belongs to.
-    fn reaches_stricter_backend(&self, frontend: &Port, matched: &Action, pods: &[SocketAddr]) -> bool {
+    /// may rewrite paths, so the request's path then says nothing about which rule it belongs to. While `backend` has no
+    /// pods, its future ones may be those of any rule.
+    fn reaches_stricter_backend(
+        &self,
+        frontend: &Port,
+        matched: &Action,
+        backend: &BackendTarget,
+        pods: &[SocketAddr],
+    ) -> bool {
         let reached = |action: &Action| -> BTreeSet<SocketAddr> {
             let by_service = &self.restricted_pods.by_service;
             let lists = service_ports(action)
@@ -204,11 +211,12 @@ impl Table {
         let rewrites = matched.own_filters().any(Filter::rewrites_path);
         let own = if rewrites { BTreeSet::new() } else { reached(matched) };
         let others: BTreeSet<&SocketAddr> = pods.iter().filter(|pod| !own.contains(pod)).collect();
-        let keys = self.restricted_pods.routes_on.all_of(frontend).iter().filter(|_| !others.is_empty());
+        let is_unknown = pods.is_empty() && (rewrites || matched.backends.iter().all(|it| it.target != *backend));
+        let keys = self.restricted_pods.routes_on.all_of(frontend).iter().filter(|_| is_unknown || !others.is_empty());
         let routes = keys.filter_map(|key| self.restricted_pods.routes.get(key));
         let mut rules = routes.flat_map(|route| route.restricted_service_rules()).filter(|(of, _)| of == frontend);
         rules.any(|(_, action)| {
-            action.is_stricter_than(matched) && reached(action).iter().any(|pod| others.contains(&pod))
+            action.is_stricter_than(matched) && (is_unknown || reached(action).iter().any(|pod| others.contains(&pod)))
         })
     }
 }

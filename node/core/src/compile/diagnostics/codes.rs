@@ -213,7 +213,7 @@ codes! {
     /// The selector of an AuthorizationPolicy matches no pod, so the policy protects nothing at present. Correct the
     /// selector, or move the policy to the pods' namespace. Files for a cluster usually have no Pods, and can ignore this.
     /// In a source folder, requests to that namespace's endpoints can still get 403 (`denied_unknown_pod`) until
-    /// their Pods are listed.
+    /// their Pods are listed. It is not reported while a Service of the namespace is scaled to zero and waits for endpoints.
     pub AUTHORIZATION_UNUSED = "MG0356", Warning;
     /// A NetworkPolicy isolates pods to which a Gateway or an Ingress leads, but it does not apply to that traffic. Set
     /// `spec.networkPolicy` in the GatewayParameters of the class.
@@ -311,7 +311,8 @@ codes! {
     /// An older XBackendTrafficPolicy or XTelemetryPolicy has the same target and takes precedence. Merge the two.
     pub EXPERIMENTAL_POLICY_CONFLICT = "MG0394", Error;
     /// An entry of a RoutePolicy's `backend.standby` names no backend of the rules that the policy covers, so no request
-    /// moves there. List the backend in the rule's `backendRefs` with `weight: 0`, or correct the entry.
+    /// moves there. List the backend in the rule's `backendRefs` with `weight: 0`, or correct the entry. An entry without
+    /// `kind` names a Service.
     pub STANDBY_UNKNOWN = "MG0395", Warning;
     /// An Ingress names no class and there is no default IngressClass, so nothing serves it. Set `ingressClassName`, or
     /// mark a class as the default.

@@ -61,9 +61,12 @@ pub(crate) fn resolve_external(
     let fail = |code, field, reason, message| BackendError { code, field, reason, message };
     let others = [ObjectKind::XBackend, ObjectKind::ServiceImport];
     let others = others.into_iter().filter(|_| style != ReferenceStyle::Ingress);
-    let mut kinds = [ObjectKind::Service].into_iter().chain(others);
-    let Some(kind) = kinds.find(|kind| reference.group == kind.group() && reference.kind == kind.name()) else {
-        let message = format!("a backend of kind {} is not supported; name a Service", reference.kind);
+    let kinds = [ObjectKind::Service].into_iter().chain(others);
+    let Some(kind) = kinds.clone().find(|kind| reference.group == kind.group() && reference.kind == kind.name()) else {
+        let message = match kinds.skip(1).find(|kind| reference.kind == kind.name()) {
+            Some(kind) => format!("a backend of kind {} needs the group {}", reference.kind, kind.group()),
+            None => format!("a backend of kind {} is not supported; name a Service", reference.kind),
+        };
         return Err(fail(codes::BACKEND_KIND, fields.kind, "InvalidKind", message));
     };
     if style == ReferenceStyle::Ingress && namespace != from.1 {

@@ -41,7 +41,9 @@ impl Table {
             match policy.target {
                 AuthorizationTarget::Pods(selector) => {
                     let namespace = namespaces.entry(&policy.key.namespace).or_default();
-                    found.extend(unprotected_pods(&policy, selector, namespace));
+                    let is_explained =
+                        |it: &Bypass| it.kind == BypassKind::NoPod && self.expects_pods(&policy, namespace);
+                    found.extend(unprotected_pods(&policy, selector, namespace).filter(|it| !is_explained(it)));
                     found.extend(self.denied_service_port(&policy, selector, namespace));
                 }
                 AuthorizationTarget::Gateways(_) => {
@@ -52,6 +54,13 @@ impl Table {
             }
         }
         found
+    }
+
+    /// Whether a Service in a policy's namespace is scaled to zero on purpose. The policy may be meant for its pods.
+    fn expects_pods(&self, policy: &Authorization<'_>, namespace: &Namespace<'_>) -> bool {
+        let sleepers = self.services_that_may_sleep().filter(|service| service.namespace == policy.key.namespace);
+        let mut services = sleepers.chain(namespace.backends.iter().map(|(service, _)| *service));
+        services.any(|it| self.endpoint_wait(it).is_some() && self.services.endpoint_ips(it).next().is_none())
     }
 
     /// A DENY that names a Service's port in place of the pod's.

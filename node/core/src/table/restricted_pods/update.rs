@@ -15,7 +15,8 @@ use crate::table::selected_pods::SelectedPods;
 pub(super) struct Protection {
     /// The ports of the pods in the frontend's namespace.
     pub(super) pods: Vec<SocketAddr>,
-    /// The endpoints that are no pods, by the port of the team's Service that lists them.
+    /// The endpoints that are no pods, by the port of the team's Service that lists them. The list is empty for a port whose
+    /// traffic waits for its first endpoint, because a request must pass the restrictions before it waits.
     other_endpoints: BTreeMap<Port, Vec<SocketAddr>>,
     /// The pods that each protected Service selects. One can accept connections long before it is listed.
     selected: BTreeMap<Key, SelectedPods>,
@@ -126,6 +127,12 @@ impl Table {
             let mut addresses = self.services.addresses(&service, port);
             let unlisted = self.selected_addresses(&service, port, &selected).into_iter();
             addresses.extend(unlisted.map(|(address, node)| (address, Some(node.into()))));
+            if addresses.is_empty()
+                && service.namespace == frontend.0.namespace
+                && self.endpoint_wait(&service).is_some()
+            {
+                now.other_endpoints.insert((service.clone(), port), Vec::new());
+            }
             for (address, node) in addresses {
                 now.addresses.push(address.ip());
                 match self.workload(address.ip()) {
