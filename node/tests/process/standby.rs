@@ -162,6 +162,21 @@ fn a_request_moves_only_if_no_pod_has_received_it() {
 }
 
 #[test]
+fn a_standby_that_fails_the_health_check_is_the_last_resort() {
+    let folder = tempfile::tempdir().unwrap();
+    let (spare, _) = recording_pod("127.223.0.9:0", "spare", 404);
+    let check = "backend: {healthCheck: {path: /healthz, interval: 1s}, ";
+    let route = route(&[rule("empty", "", "", &["spare"])]).replace("backend: {", check);
+    declare(folder.path(), "", &[service("spare", Some(spare)), service("empty", None), route]);
+    let peer = Peer::start(folder.path(), 223, &[], "");
+    peer.wait_until_serving();
+    peer.eventually("the standby serves although it is unhealthy", || {
+        assert_eq!(get(&peer.at(HTTP), "/empty"), Some((404, "spare".to_owned())));
+        peer.metric("meshgate_health_checks_ignored_total") > 0
+    });
+}
+
+#[test]
 fn the_encoding_of_standbys_is_fixed() {
     use meshgate_core::resource::{Resource, RoutePolicy};
     let mut policy = RoutePolicy::default();

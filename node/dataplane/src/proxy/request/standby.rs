@@ -56,7 +56,7 @@ pub(super) async fn serve(
     let body = request.take_body();
     let body = request.hooks.request_body(request.parts, body, None, &context.retained);
     let mut movable = Movable { checkpoint: Checkpoint::of(request), request, interim, body };
-    let standbys = Vec::from_iter(routed.matched.action.standbys().filter(|(_, it)| may_serve(routed, it, chosen.1)));
+    let standbys = usable_standbys(routed, chosen.1);
     let response = movable.try_in_order(chosen, &standbys, exchange).await;
     movable.body.forget();
     response
@@ -171,6 +171,16 @@ fn cause_of(failure: Failure) -> MoveCause {
         Failure::Unresolved => MoveCause::Unresolved,
         _ => MoveCause::Unreachable,
     }
+}
+
+/// The standbys to try, in order. One that fails the health check at every endpoint is the last resort, because a wrong
+/// check should not cause an outage. A `chosen` backend that fails the check too, or that can wait, is the better one.
+fn usable_standbys<'a>(routed: Routed<'a>, chosen: &Backend) -> Vec<Candidate<'a>> {
+    let all = || routed.matched.action.standbys();
+    let is_unhealthy = |backend: &Backend| outage(routed, backend) == Some(MoveCause::Unhealthy);
+    let last_resort = all().find(|(_, it)| is_unhealthy(it) && !may_serve(routed, it, chosen));
+    let last_resort = last_resort.filter(|_| !is_unhealthy(chosen) && !waits(routed, chosen));
+    all().filter(|(_, it)| may_serve(routed, it, chosen)).chain(last_resort).collect()
 }
 
 /// Whether a standby is worth a turn. One that waits for endpoints is, unless the `chosen` backend can wait itself.
