@@ -39,8 +39,17 @@ struct Contents {
 #[derive(PartialEq)]
 struct Selecting {
     selector: LabelSelector,
+    is_headless: bool,
     /// The whole Service, if its traffic waits for endpoints. Only then it can have a state.
     waiting: Option<Object>,
+}
+
+/// A Service that selects a workload's pods.
+pub(crate) struct SelectingService {
+    pub key: Key,
+    /// Its traffic waits for endpoints.
+    pub waits: bool,
+    pub is_headless: bool,
 }
 
 impl SleepBoard {
@@ -94,12 +103,17 @@ impl SleepBoard {
         self.contents.lock().as_mut().map(take).unwrap_or_default()
     }
 
-    /// The Services that select pods with these labels, each with whether its traffic waits for endpoints.
-    pub(crate) fn services_of(&self, namespace: &str, labels: &Labels) -> Vec<(Key, bool)> {
+    /// The Services that select pods with these labels.
+    pub(crate) fn services_of(&self, namespace: &str, labels: &Labels) -> Vec<SelectingService> {
         let contents = self.contents.lock();
         let services = contents.as_ref().and_then(|it| it.services.get(namespace)).into_iter().flatten();
         let selecting = services.filter(|(_, it)| it.selector.selects(labels));
-        selecting.map(|(name, it)| (Key::new(Kind::Service, namespace, name), it.waiting.is_some())).collect()
+        let service = |(name, it): (&Arc<str>, &Selecting)| SelectingService {
+            key: Key::new(Kind::Service, namespace, name),
+            waits: it.waiting.is_some(),
+            is_headless: it.is_headless,
+        };
+        selecting.map(service).collect()
     }
 }
 
@@ -108,7 +122,11 @@ impl Contents {
         let selecting = object.and_then(|object| {
             let Spec::Service(service) = &object.spec else { return None };
             let selector = service.selector.as_ref()?.labels.clone();
-            Some(Selecting { selector, waiting: service.endpoint_wait.map(|_| object.clone()) })
+            Some(Selecting {
+                selector,
+                is_headless: service.headless,
+                waiting: service.endpoint_wait.map(|_| object.clone()),
+            })
         });
         let services = self.services.entry(Arc::clone(&key.namespace)).or_default();
         if services.get(&key.name) != selecting.as_ref() {

@@ -113,7 +113,16 @@ impl Contents {
             .chain(&self.source_error)
             .chain(self.trust.values())
             .chain(&self.of_workloads)
-            .chain(self.passing.iter().filter(|(_, until)| Instant::now() < **until).map(|(finding, _)| finding))
+            .chain(self.current_passing())
+    }
+
+    /// The findings that end by themselves, and whose time has not ended and whose object still exists.
+    fn current_passing(&self) -> impl Iterator<Item = &Finding> {
+        let exists = |finding: &Finding| finding.object.as_ref().is_none_or(|object| self.objects.contains(object));
+        self.passing
+            .iter()
+            .filter(move |(it, until)| Instant::now() < **until && exists(it))
+            .map(|(finding, _)| finding)
     }
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use jiff::Timestamp;
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::object::ObjectKind;
 use meshgate_proto::admin::admin_server::AdminServer;
 use meshgate_proto::admin::failures_server::FailuresServer;
 use meshgate_proto::admin::inspect_server::{Inspect, InspectServer};

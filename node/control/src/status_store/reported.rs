@@ -41,7 +41,6 @@ impl StatusReader {
 
     /// The findings from [`Self::set_passing_finding`] that have not ended.
     pub(crate) fn passing_findings(&self) -> Vec<Finding> {
-        let is_current = |(finding, until): (&Finding, &Instant)| (Instant::now() < *until).then(|| finding.clone());
-        self.read(|pages| pages.passing.iter().filter_map(is_current).collect())
+        self.read(|pages| pages.current_passing().cloned().collect())
     }
 }

@@ -9,8 +9,10 @@ use meshgate_api::parse_duration;
 use meshgate_core::intent::Severity;
 use meshgate_core::object::Finding;
 use meshgate_core::sleep::WorkloadFacts;
-use meshgate_core::snapshot::{Key, Labels};
+use meshgate_core::snapshot::Labels;
 use serde_json::Value;
+
+use crate::sleep_board::SelectingService;
 
 pub(super) const SLEEP_AFTER: &str = "meshgate.dev/sleep-after";
 const WAKE_REPLICAS: &str = "meshgate.dev/wake-replicas";
@@ -116,20 +118,23 @@ impl Workload {
         })
     }
 
-    /// Its facts, and its first mistake. `services` select its pods, each with whether its traffic waits for endpoints.
-    pub(super) fn judge(&self, services: Vec<(Key, bool)>) -> (WorkloadFacts, Option<Mistake>) {
+    /// Its facts, and its first mistake. `services` select its pods.
+    pub(super) fn judge(&self, services: Vec<SelectingService>) -> (WorkloadFacts, Option<Mistake>) {
         let of_labels = |why: String| Mistake { field: "spec.template.metadata.labels".to_owned(), why };
-        let without_wait = services.iter().find(|(_, waits)| !waits).map(|(service, _)| {
+        let without_wait = services.iter().find(|service| !service.waits).map(|service| {
             of_labels(format!(
                 "the Service {} selects its pods, but has no valid annotation meshgate.dev/wait-for-endpoints",
-                service.name
+                service.key.name
             ))
         });
         let unselected =
             services.is_empty().then(|| of_labels("no Service selects its pods, so nothing could wake it".to_owned()));
-        let mistake = self.own_mistake.clone().or(unselected).or(without_wait);
+        let only_headless = services.iter().all(|service| service.is_headless).then(|| {
+            of_labels("only headless Services select its pods, and DNS has no address for those while it sleeps; add a Service with a cluster IP".to_owned())
+        });
+        let mistake = self.own_mistake.clone().or(unselected).or(only_headless).or(without_wait);
         let mut facts = self.facts.clone();
-        facts.services = services.into_iter().map(|(service, _)| service).collect();
+        facts.services = services.into_iter().map(|service| service.key).collect();
         facts.sleep_after = facts.sleep_after.filter(|_| mistake.is_none());
         (facts, mistake)
     }
