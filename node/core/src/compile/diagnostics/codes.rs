@@ -81,7 +81,7 @@ codes! {
     /// A backend is a ServiceImport without EndpointSlices, and its `spec.ips` cannot be used, so it has no endpoints.
     /// Check that a cluster exports the Service. If your multi-cluster controller writes no slices, set
     /// `spec.externalBackends.enabled` in the GatewayParameters of the class.
-    pub IMPORT_WITHOUT_SLICES = "MG0112", Warning;
+    pub(crate) IMPORT_WITHOUT_SLICES = "MG0112", Warning;
     /// A listener's protocol is not supported, or an HTTPS listener has `tls.mode: Passthrough`. Use HTTP, HTTPS, TLS,
     /// TCP or UDP. For passthrough, use TLS.
     pub PROTOCOL_UNSUPPORTED = "MG0201", Error;
@@ -313,7 +313,7 @@ codes! {
     /// An entry of a RoutePolicy's `backend.standby` names no backend of the rules that the policy covers, so no request
     /// moves there. List the backend in the rule's `backendRefs` with `weight: 0`, or correct the entry. An entry without
     /// `kind` names a Service.
-    pub STANDBY_UNKNOWN = "MG0395", Warning;
+    pub(crate) STANDBY_UNKNOWN = "MG0395", Warning;
     /// An Ingress names no class and there is no default IngressClass, so nothing serves it. Set `ingressClassName`, or
     /// mark a class as the default.
     pub NO_INGRESS_CLASS = "MG0401", Warning;
