@@ -324,12 +324,15 @@ impl Remote for Stalling {
     }
 }
 
-/// Starts endless uploads that nobody reads. Returns how much they could send, once that is `least` and stays the same.
+/// Starts huge uploads that nobody reads. Returns how much they could send, once that is `least` and stays the same.
 async fn outstanding(client: &mut H3, uploads: usize, least: usize) -> usize {
     let sent = Arc::new(AtomicUsize::new(0));
     let mut streams = Vec::new();
     for _ in 0..uploads {
-        streams.push(client.begin(Method::PUT, "https://a.example/stall").await);
+        // Without a length, the gateway reads the first chunk if it has arrived already. The upload then counts as
+        // stalled, which extends the window.
+        let request = Request::put("https://a.example/stall").header("content-length", 1 << 30);
+        streams.push(client.sender.send_request(request.body(()).unwrap()).await.unwrap());
     }
     for mut stream in streams {
         let sent = Arc::clone(&sent);
