@@ -422,9 +422,6 @@ async fn a_service_without_pods_applies_its_restrictions_before_a_request_waits(
     for file in ["service", "second"] {
         objects.get_mut(file).unwrap()["metadata"]["annotations"] = json!({"meshgate.dev/wait-for-endpoints": "1m"});
     }
-    let pods =
-        json!({"targetRefs": [{"kind": "Pod", "selector": {"matchLabels": {"app": "vault"}}}], "action": "ALLOW"});
-    objects.insert("of-pods", worlds::object("AuthorizationPolicy", "shop", "pods", pods));
     let mut site = Installation::new();
     // `/open` is public, but the future pods of `second` serve only `/admin`.
     for (backend, expected) in [("vault", [None, Some(401)]), ("second", [Some(403), Some(401)])] {
@@ -437,7 +434,94 @@ async fn a_service_without_pods_applies_its_restrictions_before_a_request_waits(
         let reply = |path| explain(&table, &format!("http://checker.shop{path}")).remove(0).forecast.reply;
         assert_eq!(["/open", "/admin"].map(|path| reply(path).map(|(status, _)| status)), expected, "{backend}");
     }
-    assert!(!site.findings().iter().any(|finding| finding.starts_with("MG0356")), "{:?}", site.findings());
+    site.stop_leader().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_service_for_future_pods_applies_their_restrictions_before_a_request_waits() {
+    let mut objects =
+        Shape { entrance: Entrance::Mesh, restriction: Restriction::Password, level: Level::Route }.objects();
+    objects.retain(|file, _| !["pod", "slice", "second", "second-slice"].contains(file));
+    objects.get_mut("protected").unwrap()["spec"]["rules"][0]["backendRefs"][0]["name"] = "vault".into();
+    objects.get_mut("service").unwrap()["spec"]["selector"] = json!({"app": "vault", "tier": "web"});
+    let mut site = Installation::new();
+    for (selector, target_port, expected) in [
+        (json!({"app": "vault", "tier": "web"}), 3000, Some(401)),
+        (json!({"app": "other", "tier": "web"}), 3000, None),
+        (json!({"app": "vault"}), 3000, Some(401)),
+        (json!({"app": "vault"}), 9090, None),
+        (json!({"app": "vault", "tier": "web", "version": "2"}), 3000, Some(401)),
+    ] {
+        let mut alias = worlds::service("shop", "alias", "10.96.0.9");
+        alias["metadata"]["annotations"] = json!({"meshgate.dev/wait-for-endpoints": "1m"});
+        alias["spec"]["selector"] = selector.clone();
+        alias["spec"]["ports"][0]["targetPort"] = target_port.into();
+        objects.insert("alias", alias);
+        let rules = json!([{"backendRefs": [{"name": "alias", "port": 80}]}]);
+        let route = json!({"parentRefs": [{"group": "", "kind": "Service", "name": "alias"}], "rules": rules});
+        objects.insert("alias-route", worlds::object("HTTPRoute", "shop", "alias", route));
+        site.publish(&objects).await;
+        let table = site.table();
+        let reply = |path| explain(&table, &format!("http://alias.shop{path}")).remove(0).forecast.reply;
+        let statuses = ["/open", "/admin"].map(|path| reply(path).map(|(status, _)| status));
+        assert_eq!(statuses, [None, expected], "{selector} at {target_port}");
+    }
+    site.stop_leader().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sleeping_service_excuses_only_a_policy_that_may_select_its_pods() {
+    let mut objects =
+        Shape { entrance: Entrance::Mesh, restriction: Restriction::Password, level: Level::Route }.objects();
+    objects.retain(|file, _| !["pod", "slice"].contains(file));
+    objects.get_mut("service").unwrap()["metadata"]["annotations"] = json!({"meshgate.dev/wait-for-endpoints": "1m"});
+    let mut site = Installation::new();
+    for (app, is_reported) in [("vault", false), ("vualt", true)] {
+        let pods =
+            json!({"targetRefs": [{"kind": "Pod", "selector": {"matchLabels": {"app": app}}}], "action": "ALLOW"});
+        objects.insert("of-pods", worlds::object("AuthorizationPolicy", "shop", "pods", pods));
+        site.publish(&objects).await;
+        let findings = site.findings();
+        assert_eq!(findings.iter().any(|finding| finding.starts_with("MG0356")), is_reported, "{findings:?}");
+    }
+    site.stop_leader().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn explain_says_whether_the_wait_or_the_timeout_ends_first() {
+    let mut objects =
+        Shape { entrance: Entrance::Gateway, restriction: Restriction::Password, level: Level::Route }.objects();
+    objects.retain(|file, _| !["pod", "slice"].contains(file));
+    objects.get_mut("service").unwrap()["metadata"]["annotations"] = json!({"meshgate.dev/wait-for-endpoints": "1m"});
+    let mut site = Installation::new();
+    for (timeout, reply, end) in [("2m", (503, "wait_expired"), "within 1m"), ("5s", (504, "timeout"), "within 5s")] {
+        objects.get_mut("public").unwrap()["spec"]["rules"][0]["timeouts"] = json!({"request": timeout});
+        site.publish(&objects).await;
+        let possible = explain(&site.table(), "http://shop.test/open").remove(0).forecast.possible;
+        assert!(possible.iter().any(|it| it.reply == reply && it.condition.ends_with(end)), "{possible:?}");
+    }
+    site.stop_leader().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_standby_to_which_no_request_can_move_gets_a_finding() {
+    let mut objects =
+        Shape { entrance: Entrance::Gateway, restriction: Restriction::Password, level: Level::Route }.objects();
+    let target = json!({"group": "gateway.networking.k8s.io", "kind": "HTTPRoute", "name": "public"});
+    let policy = json!({"targetRefs": [target], "backend": {"standby": [{"name": "checker"}]}});
+    objects.insert("standby", worlds::object("RoutePolicy", "shop", "standby", policy));
+    let backend = |name: &str, weight: u32| json!({"name": name, "port": 80, "weight": weight});
+    let mut site = Installation::new();
+    for (backends, is_reported) in [
+        (json!([backend("vault", 1), backend("checker", 0)]), false),
+        (json!([backend("vault", 1), backend("checker", 1)]), true),
+        (json!([backend("checker", 0)]), true),
+    ] {
+        objects.get_mut("public").unwrap()["spec"]["rules"][0]["backendRefs"] = backends.clone();
+        site.publish(&objects).await;
+        let findings = site.findings();
+        assert_eq!(findings.iter().any(|it| it.starts_with("MG0395")), is_reported, "{backends}: {findings:?}");
+    }
     site.stop_leader().await;
 }
 

@@ -194,7 +194,7 @@ impl Table {
 
     /// Whether one of `pods` is the backend of a stricter rule, and the matched one would not send it this very path. Rules
     /// may rewrite paths, so the request's path then says nothing about which rule it belongs to. While `backend` has no
-    /// pods, its future ones may be those of any rule.
+    /// pods, its future ones may be those of any rule, unless the selectors show that the matched rule leads to them.
     fn reaches_stricter_backend(
         &self,
         frontend: &Port,
@@ -211,7 +211,11 @@ impl Table {
         let rewrites = matched.own_filters().any(Filter::rewrites_path);
         let own = if rewrites { BTreeSet::new() } else { reached(matched) };
         let others: BTreeSet<&SocketAddr> = pods.iter().filter(|pod| !own.contains(pod)).collect();
-        let is_unknown = pods.is_empty() && (rewrites || matched.backends.iter().all(|it| it.target != *backend));
+        let has_its_pods = |(own, own_port): Port| match backend {
+            BackendTarget::Service { service, port } => self.share_future_pods((&own, own_port), (service, *port)),
+            BackendTarget::External(_) | BackendTarget::Invalid { .. } => false,
+        };
+        let is_unknown = pods.is_empty() && (rewrites || !service_ports(matched).any(has_its_pods));
         let keys = self.restricted_pods.routes_on.all_of(frontend).iter().filter(|_| is_unknown || !others.is_empty());
         let routes = keys.filter_map(|key| self.restricted_pods.routes.get(key));
         let mut rules = routes.flat_map(|route| route.restricted_service_rules()).filter(|(of, _)| of == frontend);

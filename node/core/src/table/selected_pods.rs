@@ -59,7 +59,15 @@ impl Table {
         self.exposed.selectors().filter(|(service, _)| *service.namespace == *namespace).collect()
     }
 
-    fn selector_of(&self, service: &Key) -> Option<&ServiceSelector> {
+    /// Whether two ports of Services are known to lead to common pods, before any pod exists.
+    pub(super) fn share_future_pods(&self, one: (&Key, u16), other: (&Key, u16)) -> bool {
+        let selectors = self.selector_of(one.0).zip(self.selector_of(other.0));
+        one == other
+            || one.0.namespace == other.0.namespace
+                && selectors.is_some_and(|(own, others)| own.shares_pods(one.1, others, other.1))
+    }
+
+    pub(super) fn selector_of(&self, service: &Key) -> Option<&ServiceSelector> {
         self.exposed.service(service)?.selector.as_deref()
     }
 }

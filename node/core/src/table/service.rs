@@ -11,6 +11,7 @@ use std::sync::{Arc, OnceLock};
 
 use smallvec::SmallVec;
 
+use super::address_claims::AddressClaims;
 use super::pods::{Slice, SliceEndpoint};
 use super::shared::SharedMap;
 use super::topology::Locality;
@@ -34,6 +35,8 @@ pub(super) struct Services {
     node_ips: OnceLock<SharedMap<IpAddr, u32>>,
     /// The Services with a workload that may sleep.
     pub(super) may_sleep: SharedMap<Key, ()>,
+    /// The Services whose traffic waits for endpoints, by namespace.
+    pub(super) waiting: AddressClaims<Key, Arc<str>>,
     /// The zones in the labels of Nodes.
     pub(super) node_zones: SharedMap<Arc<str>, Arc<str>>,
     /// The configured location of this peer.

@@ -121,8 +121,13 @@ fn pods() -> impl Strategy<Value = (Key, Resource)> {
 fn resources() -> impl Strategy<Value = (Key, Resource)> {
     let service_keys = || select(keys(Kind::Service));
     let cluster_ips = subsequence(ips(&["10.96.0.1", "172.20.0.1"]), 0..2);
-    let services = (cluster_ips, select(vec![80, 80, 81]), select(&APPS[..]), option::of(30_000..30_002_u16))
-        .prop_map(|(ips, port, app, node_port)| service(ips, port, app, node_port));
+    let waits = option::of(Just(std::time::Duration::from_secs(60)));
+    let services = (cluster_ips, select(vec![80, 80, 81]), select(&APPS[..]), option::of(30_000..30_002_u16), waits)
+        .prop_map(|(ips, port, app, node_port, wait)| {
+            let Resource::Service(mut service) = service(ips, port, app, node_port) else { unreachable!() };
+            Arc::make_mut(&mut service).endpoint_wait = wait;
+            Resource::Service(service)
+        });
     let endpoints = (select(pod_ips()), select(&NODES[..2]), option::of(select(vec!["x", "y"])))
         .prop_map(|(address, node, pod)| endpoint(address, node, pod.map(str::to_owned)));
     let slices = (service_keys(), vec(endpoints, 0..3)).prop_map(|(service, endpoints)| slice(service, endpoints));

@@ -311,8 +311,8 @@ codes! {
     /// An older XBackendTrafficPolicy or XTelemetryPolicy has the same target and takes precedence. Merge the two.
     pub EXPERIMENTAL_POLICY_CONFLICT = "MG0394", Error;
     /// An entry of a RoutePolicy's `backend.standby` names no backend of the rules that the policy covers, so no request
-    /// moves there. List the backend in the rule's `backendRefs` with `weight: 0`, or correct the entry. An entry without
-    /// `kind` names a Service.
+    /// moves there. List the backend in the rule's `backendRefs` with `weight: 0`, beside a backend with a higher weight, or
+    /// correct the entry. An entry without `kind` names a Service.
     pub(crate) STANDBY_UNKNOWN = "MG0395", Warning;
     /// An Ingress names no class and there is no default IngressClass, so nothing serves it. Set `ingressClassName`, or
     /// mark a class as the default.

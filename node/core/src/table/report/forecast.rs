@@ -415,8 +415,9 @@ impl<'a> Prediction<'a> {
             return Err(local_reply::BACKEND_UNTRUSTED);
         }
         if port.endpoints.is_empty() {
-            let condition = request.table.end_of_wait(backend).ok_or(local_reply::NO_ENDPOINTS)?;
-            self.may_get(local_reply::WAIT_EXPIRED, condition);
+            let end = request.table.end_of_wait(request.matched.action, backend);
+            let (reply, condition) = end.ok_or(local_reply::NO_ENDPOINTS)?;
+            self.may_get(reply, condition);
             return Ok(());
         }
         let denials: Vec<_> = port

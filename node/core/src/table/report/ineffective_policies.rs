@@ -1,6 +1,7 @@
 //! Finds valid AuthorizationPolicies that protect less than they seem to, for `meshctl analyze`.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::backend_paths::Placement;
 use super::conflicting_rules::conflicts;
@@ -41,8 +42,9 @@ impl Table {
             match policy.target {
                 AuthorizationTarget::Pods(selector) => {
                     let namespace = namespaces.entry(&policy.key.namespace).or_default();
-                    let is_explained =
-                        |it: &Bypass| it.kind == BypassKind::NoPod && self.expects_pods(&policy, namespace);
+                    let is_explained = |it: &Bypass| {
+                        it.kind == BypassKind::NoPod && self.expects_pods(&policy.key.namespace, selector)
+                    };
                     found.extend(unprotected_pods(&policy, selector, namespace).filter(|it| !is_explained(it)));
                     found.extend(self.denied_service_port(&policy, selector, namespace));
                 }
@@ -56,11 +58,12 @@ impl Table {
         found
     }
 
-    /// Whether a Service in a policy's namespace is scaled to zero on purpose. The policy may be meant for its pods.
-    fn expects_pods(&self, policy: &Authorization<'_>, namespace: &Namespace<'_>) -> bool {
-        let sleepers = self.services_that_may_sleep().filter(|service| service.namespace == policy.key.namespace);
-        let mut services = sleepers.chain(namespace.backends.iter().map(|(service, _)| *service));
-        services.any(|it| self.endpoint_wait(it).is_some() && self.services.endpoint_ips(it).next().is_none())
+    /// Whether a policy's selector may match the future pods of a Service that is scaled to zero on purpose.
+    fn expects_pods(&self, namespace: &Arc<str>, selector: &LabelSelector) -> bool {
+        self.services.waiting.all_of(namespace).iter().any(|service| {
+            self.services.endpoint_ips(service).next().is_none()
+                && self.selector_of(service).is_none_or(|own| !own.rules_out(selector))
+        })
     }
 
     /// A DENY that names a Service's port in place of the pod's.

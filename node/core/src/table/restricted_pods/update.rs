@@ -20,7 +20,7 @@ pub(super) struct Protection {
     other_endpoints: BTreeMap<Port, Vec<SocketAddr>>,
     /// The pods that each protected Service selects. One can accept connections long before it is listed.
     selected: BTreeMap<Key, SelectedPods>,
-    /// The protected Services, and those that list one of `pods`.
+    /// The protected Services, those that list one of `pods`, and the waiting ones that share pods with a protected Service.
     services: BTreeSet<Key>,
     /// The addresses of the protected Services' endpoints and selected pods.
     addresses: Vec<IpAddr>,
@@ -91,7 +91,10 @@ impl Table {
         let index = &self.restricted_pods;
         let of_address = |address: IpAddr| index.readers_by_address.all(address);
         match key.kind {
-            Kind::Service => index.readers_by_service.all_of(key).iter().collect(),
+            Kind::Service => {
+                let of_namespace = self.endpoint_wait(key).map(|_| index.readers_by_namespace.all_of(&key.namespace));
+                index.readers_by_service.all_of(key).iter().chain(of_namespace.unwrap_or_default()).collect()
+            }
             Kind::Endpoints => {
                 let Some(service) = self.services.owner(key) else { return Vec::new() };
                 let of_endpoints = self.services.endpoint_ips(service).flat_map(of_address);
@@ -127,11 +130,8 @@ impl Table {
             let mut addresses = self.services.addresses(&service, port);
             let unlisted = self.selected_addresses(&service, port, &selected).into_iter();
             addresses.extend(unlisted.map(|(address, node)| (address, Some(node.into()))));
-            if addresses.is_empty()
-                && service.namespace == frontend.0.namespace
-                && self.endpoint_wait(&service).is_some()
-            {
-                now.other_endpoints.insert((service.clone(), port), Vec::new());
+            if service.namespace == frontend.0.namespace {
+                self.protect_future_pods((&service, port), &mut now);
             }
             for (address, node) in addresses {
                 now.addresses.push(address.ip());
@@ -158,6 +158,19 @@ impl Table {
         now.addresses.dedup();
         now.addresses.shrink_to_fit();
         now
+    }
+
+    /// Adds the ports whose traffic waits for a first endpoint that a `protected` port will have too.
+    fn protect_future_pods(&self, protected: (&Key, u16), protection: &mut Protection) {
+        for service in self.services.waiting.all_of(&protected.0.namespace) {
+            let ports = self.services.port_numbers(service);
+            for port in ports.filter(|port| self.share_future_pods(protected, (service, *port))) {
+                protection.services.insert(service.clone());
+                if self.services.addresses(service, port).is_empty() {
+                    protection.other_endpoints.entry((service.clone(), port)).or_default();
+                }
+            }
+        }
     }
 
     /// Finds the protected addresses among the endpoints of a Service, or forgets a Service that no frontend reads.

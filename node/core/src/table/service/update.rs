@@ -76,7 +76,7 @@ impl Services {
                 }
                 Some(Resource::Service(service)) => {
                     next.change(key, |entry| entry.service = Some(Arc::clone(service)));
-                    next.may_sleep.set(key.clone(), service.sleep.map(drop));
+                    next.index_waiting(key, Some(service));
                     dirty.insert(key.clone());
                 }
                 Some(_) => {}
@@ -84,7 +84,7 @@ impl Services {
                 None if next.entries.get(key).is_none() => {}
                 None => {
                     next.change(key, |entry| entry.service = None);
-                    next.may_sleep.remove(key);
+                    next.index_waiting(key, None);
                     dirty.insert(key.clone());
                 }
             }
@@ -92,6 +92,17 @@ impl Services {
         let listed: usize = dirty.iter().map(|key| next.rebuild(key, self)).sum();
         let sorted = next.infer_zone();
         (next, listed + sorted)
+    }
+
+    /// Records whether a Service's traffic waits, and whether its workload may sleep.
+    fn index_waiting(&mut self, key: &Key, service: Option<&crate::resource::Service>) {
+        self.may_sleep.set(key.clone(), service.and_then(|it| it.sleep).map(drop));
+        let waited = self.waiting.all_of(&key.namespace).binary_search(key).is_ok();
+        match service.and_then(|it| it.endpoint_wait) {
+            Some(_) if !waited => self.waiting.add(key, [&key.namespace]),
+            None if waited => self.waiting.remove(key, [&key.namespace]),
+            _ => {}
+        }
     }
 
     pub(in crate::table) fn set_node_zone(&mut self, node: &Arc<str>, zone: Option<Arc<str>>) {
