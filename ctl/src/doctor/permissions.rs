@@ -88,6 +88,41 @@ const AMBIENT: &[Rule] = &[
     (&["create"], "", "events", ""),
 ];
 
+/// Permissions that not every installation needs, so their absence is only a warning.
+struct Optional {
+    covers: fn(&Need) -> bool,
+    problem: &'static str,
+    remedy: &'static str,
+}
+
+const OPTIONAL: &[Optional] = &[
+    Optional {
+        covers: |need| ADMISSION.iter().any(|&(_, _, resource, _)| need.resource == resource),
+        problem: "permissions that some admission plugins require are missing",
+        remedy: "If Gateways get no Service or no endpoints, as on OpenShift, add these to the reconciler's ClusterRole.",
+    },
+    Optional {
+        covers: |need| need.resource == ObjectKind::ClusterTrustBundle.plural(),
+        problem: "the reconciler cannot read ClusterTrustBundles",
+        remedy: "Add these permissions to the reconciler's ClusterRole before you refer to a ClusterTrustBundle.",
+    },
+    Optional {
+        covers: |need| need.resource == ObjectKind::ServiceImport.plural(),
+        problem: "the reconciler cannot read ServiceImports",
+        remedy: "Add these permissions to the reconciler's role before you refer to a ServiceImport.",
+    },
+    Optional {
+        covers: |need| need.name.starts_with(FURTHER_NODE_RECORDS),
+        problem: "the reconciler cannot record thousands of removed Nodes",
+        remedy: "Add these permissions to the reconciler's Role if your cluster replaces thousands of Nodes in four days.",
+    },
+    Optional {
+        covers: |need| need.resource == "events",
+        problem: "the reconciler cannot create Events",
+        remedy: "Add this permission to the reconciler's roles, so that `kubectl describe` shows what meshgate reports.",
+    },
+];
+
 /// One verb on one resource, for one service account.
 struct Need {
     account: String,
@@ -118,10 +153,6 @@ impl Need {
             |before: &str, text: &str| if text.is_empty() { String::new() } else { format!("{before}{text}") };
         let (name, group) = (optional(" named ", &self.name), optional(" of ", self.group));
         format!("{}{group}{name}{}", self.resource, optional(" in namespace ", &self.namespace))
-    }
-
-    fn is_for_admission(&self) -> bool {
-        ADMISSION.iter().any(|&(_, _, resource, _)| self.resource == resource)
     }
 }
 
@@ -224,53 +255,20 @@ pub(super) async fn check(cluster: &Cluster, workloads: &Workloads, definitions:
     };
     // kubectl creates the reviews one after the other, so the answers are in the order of the questions.
     let denied = needs.iter().zip(&answers).filter(|(_, answer)| answer["status"]["allowed"] != true);
-    let (minor, major): (Vec<&Need>, Vec<&Need>) = denied.map(|(need, _)| need).partition(|it| it.is_for_admission());
-    let (bundles, major): (Vec<&Need>, Vec<&Need>) =
-        major.into_iter().partition(|it| it.resource == ObjectKind::ClusterTrustBundle.plural());
-    let (imports, major): (Vec<&Need>, Vec<&Need>) =
-        major.into_iter().partition(|it| it.resource == ObjectKind::ServiceImport.plural());
-    let (records, major): (Vec<&Need>, Vec<&Need>) =
-        major.into_iter().partition(|it| it.name.starts_with(FURTHER_NODE_RECORDS));
-    let (events, major): (Vec<&Need>, Vec<&Need>) = major.into_iter().partition(|it| it.resource == "events");
-    check
-        .passes(format!("the service accounts have all {} permissions that they need", needs.len()))
-        .problem(
+    let denied = Vec::from_iter(denied.map(|(need, _)| need));
+    let required = Vec::from_iter(denied.iter().copied().filter(|need| !OPTIONAL.iter().any(|it| (it.covers)(need))));
+    let check =
+        check.passes(format!("the service accounts have all {} permissions that they need", needs.len())).problem(
             Status::Failed,
-            format!("the service accounts lack {}", human::count(major.len(), "permission")),
-            describe(&major),
+            format!("the service accounts lack {}", human::count(required.len(), "permission")),
+            describe(&required),
             "Restore meshgate's roles and their bindings: apply the manifests again with `kubectl apply -k`, or run \
              `helm upgrade`.",
-        )
-        .problem(
-            Status::Warning,
-            "permissions that some admission plugins require are missing",
-            describe(&minor),
-            "If Gateways get no Service or no endpoints, as on OpenShift, add these to the reconciler's ClusterRole.",
-        )
-        .problem(
-            Status::Warning,
-            "the reconciler cannot read ClusterTrustBundles",
-            describe(&bundles),
-            "Add these permissions to the reconciler's ClusterRole before you refer to a ClusterTrustBundle.",
-        )
-        .problem(
-            Status::Warning,
-            "the reconciler cannot read ServiceImports",
-            describe(&imports),
-            "Add these permissions to the reconciler's role before you refer to a ServiceImport.",
-        )
-        .problem(
-            Status::Warning,
-            "the reconciler cannot record thousands of removed Nodes",
-            describe(&records),
-            "Add these permissions to the reconciler's Role if your cluster replaces thousands of Nodes in four days.",
-        )
-        .problem(
-            Status::Warning,
-            "the reconciler cannot create Events",
-            describe(&events),
-            "Add this permission to the reconciler's roles, so that `kubectl describe` shows what meshgate reports.",
-        )
+        );
+    OPTIONAL.iter().fold(check, |check, optional| {
+        let missing = Vec::from_iter(denied.iter().copied().filter(|need| (optional.covers)(need)));
+        check.problem(Status::Warning, optional.problem, describe(&missing), optional.remedy)
+    })
 }
 
 /// One line for each account and resource.

@@ -49,7 +49,7 @@ impl Availability {
     /// otherwise must be called again within a second.
     pub fn take_demand(&self, table: &Table) -> Option<Vec<Key>> {
         let now = Instant::now();
-        self.waiters.services().iter().for_each(|service| self.demand.want(service, now));
+        self.want_for_waiters(now);
         self.demand.take_due(table, now)
     }
 
@@ -62,10 +62,15 @@ impl Availability {
     pub fn sample_use(&self, table: &Table) -> Vec<Key> {
         let now = Instant::now();
         let mut used = self.demand.sample(table, now);
-        self.waiters.services().iter().for_each(|service| self.demand.want(service, now));
+        self.want_for_waiters(now);
         // The removal of a pod looks like traffic.
         used.retain(|service| table.sleep_state(service) == Some(SleepState::Awake));
         used
+    }
+
+    /// Traffic that still waits keeps its Services wanted.
+    fn want_for_waiters(&self, now: Instant) {
+        self.waiters.services().iter().for_each(|service| self.demand.want(service, now));
     }
 
     /// For how long this peer has certainly not used each Service.

@@ -176,17 +176,21 @@ fn cause_of(failure: Failure) -> MoveCause {
 /// The standbys to try, in order. One that fails the health check at every endpoint is the last resort, because a wrong
 /// check should not cause an outage. A `chosen` backend that fails the check too, or that can wait, is the better one.
 fn usable_standbys<'a>(routed: Routed<'a>, chosen: &Backend) -> Vec<Candidate<'a>> {
-    let all = || routed.matched.action.standbys();
-    let is_unhealthy = |backend: &Backend| outage(routed, backend) == Some(MoveCause::Unhealthy);
-    let last_resort = all().find(|(_, it)| is_unhealthy(it) && !may_serve(routed, it, chosen));
-    let last_resort = last_resort.filter(|_| !is_unhealthy(chosen) && !waits(routed, chosen));
-    all().filter(|(_, it)| may_serve(routed, it, chosen)).chain(last_resort).collect()
-}
-
-/// Whether a standby is worth a turn. One that waits for endpoints is, unless the `chosen` backend can wait itself.
-fn may_serve(routed: Routed<'_>, standby: &Backend, chosen: &Backend) -> bool {
-    let is_skipped = routed.local.context().availability().standbys.is_skipped(way_id(routed, standby));
-    outage(routed, standby).is_none() && !is_skipped || waits(routed, standby) && !waits(routed, chosen)
+    let records = &routed.local.context().availability().standbys;
+    let chosen_waits = waits(routed, chosen);
+    let (mut usable, mut last_resort) = (Vec::new(), None);
+    for (index, standby) in routed.matched.action.standbys() {
+        let outage = outage(routed, standby);
+        let is_up = outage.is_none() && !records.is_skipped(way_id(routed, standby));
+        // A standby that waits for endpoints is worth a turn, unless the chosen backend can wait itself.
+        if is_up || !chosen_waits && waits(routed, standby) {
+            usable.push((index, standby));
+        } else if outage == Some(MoveCause::Unhealthy) {
+            last_resort.get_or_insert((index, standby));
+        }
+    }
+    usable.extend(last_resort.filter(|_| !chosen_waits && outage(routed, chosen) != Some(MoveCause::Unhealthy)));
+    usable
 }
 
 /// Whether traffic for a backend waits for an endpoint.
