@@ -1,6 +1,7 @@
 """Reads the commands of a guide, for scripts that make their own checks between them. conformance/lab/page.sh runs a whole page."""
 
 import re
+import textwrap
 from dataclasses import dataclass
 
 
@@ -10,6 +11,16 @@ class Block:
 
     commands: str
     expected: list[str]
+
+
+def section(markdown: str, heading: str) -> str:
+    """The text from a heading to the next one."""
+    return re.findall(rf"^#+ {re.escape(heading)}\n(.*?)(?=^##+ |\Z)", markdown, re.MULTILINE | re.DOTALL)[0]
+
+
+def code(markdown: str, language: str) -> list[str]:
+    """The blocks of a language, including those in lists."""
+    return [textwrap.dedent(text) for text in re.findall(rf"^ *```{language}\n(.*?)^ *```$", markdown, re.MULTILINE | re.DOTALL)]
 
 
 def shell_blocks(markdown: str) -> list[Block]:

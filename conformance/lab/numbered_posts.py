@@ -9,8 +9,7 @@ import time
 from collections.abc import Iterable
 
 from mesh import Report, until
-from sleepers import PERIOD, TIMEOUT, Stage, Web
-from testkit import objects
+from sleepers import PERIOD, TIMEOUT, Stage, Web, with_standby
 
 TOTAL = 10_000
 WORKLOADS, ROUNDS, CLIENTS, POSTS_EACH = 6, 7, 4, 50
@@ -44,13 +43,6 @@ def bursts(web: Web) -> dict[str, str]:
             for sent in pool.map(lambda some: post_all(web, some, 0.03), names):
                 results |= sent
     return results
-
-
-def with_standby(web: Web, standby: Web) -> objects.Object:
-    """Adds the standby to the workload's route, and returns the policy that names it."""
-    web.route["spec"]["rules"][0]["backendRefs"].append({"name": standby.name, "port": 80, "weight": 0})
-    target = {"kind": "HTTPRoute", "name": web.name}
-    return objects.make(objects.MESHGATE_API, "RoutePolicy", web.name, spec={"targetRefs": [target], "backend": {"standby": [{"name": standby.name}]}})
 
 
 def disturb(on: Stage, primary: Web) -> None:

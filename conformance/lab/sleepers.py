@@ -211,5 +211,12 @@ class Web:
         return [one["message"] for one in self.stage.lab.api("GET", f"{self.stage.space.path}/events?fieldSelector={selector}")["items"]]
 
 
+def with_standby(web: Web, standby: Web) -> objects.Object:
+    """Adds the standby to the workload's route, and returns the policy that names it."""
+    web.route["spec"]["rules"][0]["backendRefs"].append({"name": standby.name, "port": 80, "weight": 0})
+    target = {"kind": "HTTPRoute", "name": web.name}
+    return objects.make(objects.MESHGATE_API, "RoutePolicy", web.name, spec={"targetRefs": [target], "backend": {"standby": [{"name": standby.name}]}})
+
+
 def until_no_pod(space: Namespace, app: str) -> None:
     until(f"{app} has no pod", lambda: not space.lab.api("GET", f"{space.path}/pods?labelSelector=app%3D{app}")["items"], TIMEOUT, 0.5)
