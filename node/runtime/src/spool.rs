@@ -7,6 +7,7 @@ use std::io;
 use std::net::IpAddr;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use bytes::{Bytes, BytesMut};
@@ -16,6 +17,8 @@ use tokio::task::spawn_blocking;
 
 /// The most bytes that a spool keeps in memory between writes, and the size of one read.
 const CHUNK_BYTES: usize = 64 * 1024;
+/// The most bytes that all spools keep in memory. Beyond that, even a short body goes to a file.
+const MEMORY_BYTES: usize = 64 * 1024 * 1024;
 const MIB: u64 = 1024 * 1024;
 /// The most bytes in all files.
 const TOTAL_BYTES: u64 = 2048 * MIB;
@@ -28,6 +31,7 @@ const CLIENT_BYTES: u64 = 1056 * MIB;
 const RESERVATION_BYTES: u64 = MIB;
 
 static FOLDER: OnceLock<PathBuf> = OnceLock::new();
+static IN_MEMORY: AtomicUsize = AtomicUsize::new(0);
 /// The reserved bytes of each account that has any.
 static RESERVED: Mutex<BTreeMap<Account, u64>> = Mutex::new(BTreeMap::new());
 
@@ -50,7 +54,37 @@ pub struct Spool {
     written: u64,
     /// The bytes that follow those in the file.
     tail: BytesMut,
+    memory: MemoryShare,
     reservation: Reservation,
+}
+
+/// A complete body, which can be read any number of times. Clones share it.
+#[derive(Clone)]
+pub struct SpooledBody {
+    spool: Arc<Spool>,
+    tail: Bytes,
+}
+
+/// A part of [`MEMORY_BYTES`].
+#[derive(Default)]
+struct MemoryShare(usize);
+
+impl MemoryShare {
+    /// Returns whether there was room.
+    fn grow_to(&mut self, bytes: usize) -> bool {
+        let take = |used: usize| Some(used - self.0 + bytes).filter(|used| *used <= MEMORY_BYTES);
+        let has_room = IN_MEMORY.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
+        if has_room {
+            self.0 = bytes;
+        }
+        has_room
+    }
+}
+
+impl Drop for MemoryShare {
+    fn drop(&mut self) {
+        IN_MEMORY.fetch_sub(self.0, Ordering::Relaxed);
+    }
 }
 
 /// A part of [`TOTAL_BYTES`].
@@ -95,7 +129,8 @@ impl Drop for Reservation {
 impl Spool {
     /// An empty spool for a body that `client` sends to a route in `namespace`.
     pub fn new(namespace: Arc<str>, client: IpAddr) -> Self {
-        Spool { file: None, written: 0, tail: BytesMut::new(), reservation: Reservation::new(namespace, client) }
+        let (memory, reservation) = (MemoryShare::default(), Reservation::new(namespace, client));
+        Spool { file: None, written: 0, tail: BytesMut::new(), memory, reservation }
     }
 
     /// The number of bytes in it.
@@ -109,7 +144,7 @@ impl Spool {
     /// The client, the namespace or all spools together are at their limit, or the file cannot be written.
     pub async fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
         self.tail.extend_from_slice(bytes);
-        if self.tail.len() <= CHUNK_BYTES {
+        if self.tail.len() <= CHUNK_BYTES && self.memory.grow_to(self.tail.len()) {
             return Ok(());
         }
         let length = self.length();
@@ -124,14 +159,31 @@ impl Spool {
             Ok(file)
         };
         self.file = Some(spawn_blocking(write).await??);
-        self.written = length;
+        (self.written, self.memory) = (length, MemoryShare::default());
         Ok(())
     }
 
     /// Returns the bytes in order. The file is gone once they are read.
-    pub fn into_stream(mut self) -> impl Stream<Item = io::Result<Bytes>> + Send {
-        let tail = std::mem::take(&mut self.tail).freeze();
-        let from_file = stream::try_unfold((self, 0), |(spool, offset): (Spool, u64)| async move {
+    pub fn into_stream(self) -> impl Stream<Item = io::Result<Bytes>> + Send {
+        self.finish().into_stream()
+    }
+
+    /// Ends the body.
+    pub fn finish(mut self) -> SpooledBody {
+        SpooledBody { tail: std::mem::take(&mut self.tail).freeze(), spool: Arc::new(self) }
+    }
+}
+
+impl SpooledBody {
+    /// The number of bytes in it.
+    pub fn length(&self) -> u64 {
+        self.spool.written + self.tail.len() as u64
+    }
+
+    /// Returns the bytes in order. The file is gone once the last clone is read or dropped.
+    pub fn into_stream(self) -> impl Stream<Item = io::Result<Bytes>> + Send {
+        let SpooledBody { spool, tail } = self;
+        let from_file = stream::try_unfold((spool, 0), |(spool, offset): (Arc<Spool>, u64)| async move {
             let Some(file) = spool.file.clone().filter(|_| offset < spool.written) else { return Ok(None) };
             let length = usize::try_from(spool.written - offset).map_or(CHUNK_BYTES, |left| left.min(CHUNK_BYTES));
             let read = move || {
@@ -171,6 +223,19 @@ mod tests {
         let chunks: Vec<Bytes> = spool.into_stream().try_collect().await.unwrap();
         assert!(chunks.concat() == sent);
         drop(large);
-        assert!(RESERVED.lock().is_empty());
+
+        let mut others = MemoryShare::default();
+        assert!(others.grow_to(MEMORY_BYTES - 4));
+        let mut short = Spool::new("shop".into(), client(3));
+        for (part, is_in_file) in [(b"abc", false), (b"def", true)] {
+            short.append(part).await.unwrap();
+            assert_eq!(short.file.is_some(), is_in_file, "beyond the budget, a short body goes to a file");
+        }
+        let short = short.finish();
+        for copy in [short.clone(), short] {
+            assert_eq!(copy.into_stream().try_collect::<Vec<_>>().await.unwrap().concat(), b"abcdef");
+        }
+        drop(others);
+        assert!(RESERVED.lock().is_empty() && IN_MEMORY.load(Ordering::Relaxed) == 0);
     }
 }
