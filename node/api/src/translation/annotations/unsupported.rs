@@ -31,7 +31,7 @@ const TUNING: [&str; 20] = [
 /// Annotations that restrict access. The Ingress responds with 500, because ignoring them would admit any client.
 const RESTRICTIONS: [(&str, &str); 1] = [(
     "enable-modsecurity",
-    "run a web application firewall in front of the gateway or in the application, and remove the annotation",
+    "attach a web application firewall with a RoutePolicy (docs/guides/waf.md), and remove the annotation",
 )];
 
 /// Supported annotations that restrict access. A misspelling of one would leave the Ingress open.

@@ -34,7 +34,10 @@ pub(super) fn read(reader: &mut Reader<'_>, settings: &mut ControllerSettings) {
     settings.traffic.rate_limit_status = status("limit-req-status-code");
     settings.traffic.concurrency_limit_status = status("limit-conn-status-code");
     for (key, problem) in [
-        ("enable-modsecurity", "is not supported: run a web application firewall in front of the gateway"),
+        (
+            "enable-modsecurity",
+            "is not supported: attach a web application firewall with a RoutePolicy (docs/guides/waf.md)",
+        ),
         ("plugins", "is not supported: Lua code is never run"),
     ] {
         if reader.text(key).is_some_and(|value| !keys::is_off(value)) {
