@@ -141,6 +141,10 @@ def routes() -> list[Object]:
         http_route("no-port", forward("web", 81)),
         backend("backend-grant", namespace="other"),
         backend("backend-kind", kind="Bucket"),
+        make("inference.networking.k8s.io/v1", "InferencePool", "no-picker", spec={
+            "selector": {"matchLabels": {"app": "llm"}}, "targetPorts": [{"number": 8000}], "endpointPickerRef": {"name": "absent", "port": {"number": 9002}},
+        }),
+        backend("no-picker", group="inference.networking.k8s.io", kind="InferencePool"),
         backend("external-name"),
         make("v1", "Service", "external-name", spec={"type": "ExternalName", "externalName": "a.example", "ports": [{"port": 80}]}),
         backend("app-protocol"),

@@ -57,7 +57,7 @@ OFFICIAL_SUITES = [
 
 KUBERNETES = [
     Suite("lab-programs", "The test cluster's tools and backends", 10,
-          ["conformance/go/check v1.6.3 v1.7.0", "go -C conformance/go/cert-manager vet ./..."], ("go",)),
+          ["conformance/go/check v1.6.3 v1.7.0", "go -C conformance/go/cert-manager vet ./...", "go -C conformance/go/waf vet ./..."], ("go",)),
     Suite("lab", "The test cluster itself, also under faults", 8, ["conformance/verify --faults"],
           cluster=Cluster(("conformance/cluster up --proxy-mode iptables",))),
     Suite("ci-cluster", "The tests that need an API server, and a short form of this group", 45, ["bash .ci/run cluster"], ("cargo",), OWN_CLUSTER),
@@ -87,6 +87,8 @@ NEIGHBOURS = [
     Suite("protocols", "h2spec and gRPC interop", 3, ["conformance/protocols --bin {bin}"], ("go", "openssl")),
     Suite("logins", "Logins with Dex and oauth2-proxy, on routes and Ingresses", 3,
           ["conformance/policies --bin {bin} dex oauth2-proxy", "conformance/login --bin {bin}"], ("root", "go", "cc", "npm", "openssl", "oauth2-proxy")),
+    Suite("inference", "The guide to InferencePools, with the reference picker and llama.cpp", 15, ["conformance/inference --bin {bin}"],
+          ("micromamba", "tcpdump", "curl", "jq", "openssl"), OWN_CLUSTER),
     Suite("waf", "Coraza and the Core Rule Set, through externalAuth", 3, ["conformance/waf --bin {bin}"], ("root", "go", "curl", "jq")),
     Suite("acme", "Certificates from cert-manager, by HTTP-01", 5, ["conformance/acme"], ("pebble",), GATEWAYS),
     Suite("issuer", "The mesh's CA from cert-manager", 30, ["conformance/issuer --bin {bin}", "conformance/issuer --bin {bin} --existing"], cluster=EMPTY),
@@ -107,6 +109,7 @@ FAULTS = [
           (*NAMESPACES, "node")),
     Suite("differential", "The mesh against the plain network, through every outage", 10,
           ["chaos/differential --bin {bin}/meshgate --outages --timeout 60"], NAMESPACES),
+    Suite("pickers", "InferencePools, with pickers that fail at every stage", 5, ["chaos/inference --bin {bin}/meshgate"], (*NAMESPACES, "go", "openssl")),
     Suite("failover", "Standbys between two meshes, and against nginx's backup servers", 8, ["chaos/failover --bin {bin}/meshgate"],
           (*NAMESPACES, "go", "nginx", "openssl", "curl")),
     Suite("real-clients", "2,000 scripts of gRPC clients and Chromium, against direct calls", 75,

@@ -23,8 +23,7 @@ def choice(lab: Lab) -> Checks:
     yield "the picker is called through the tunnel from the other node", partial(picker_is_tunnelled, lab)
     yield "the picker's header counts only without metadata", partial(by_header, lab)
     yield "a client's destination header has no effect", partial(client_cannot_choose, lab)
-    for route, name in ("open-dead", "while the picker is down"), ("unpicked", "on a pool without a picker"):
-        yield f"a client's destination header has no effect {name}", partial(expect_spread, lab, route, WAYS[0], PODS, {DESTINATION: PODS[0]})
+    yield "that header has no effect while the picker is down", partial(expect_spread, lab, "open-dead", WAYS[0], PODS, {DESTINATION: PODS[0]})
     yield "a non-member in the list is skipped", partial(non_members_are_skipped, lab)
     yield "the list is tried in order", partial(ordered_fallback, lab)
     yield "no member outside the list is tried", partial(no_other_member, lab)

@@ -37,7 +37,7 @@ class Lab:
         self.issuer = Issuer(root)
         authority = self_signed(root, "ca.example", "ca")
         self.objects = manifests.everything(root, authority, self.issuer.key_set)
-        folder = MeshFolder(root, root / "meshgate")
+        folder = self.folder = MeshFolder(root, root / "meshgate")
         folder.put("all.json", self.objects)
         command = [
             mock, "-control", f"{CONTROL[0]}:{CONTROL[1]}", "-certificate", manifests.picker_certificate(root, authority),
@@ -67,6 +67,17 @@ class Lab:
         """Its standard output, whatever its exit code."""
         command = [str(self.root / "meshctl"), "--server", f"{own_address(NODES[0])}:{ADMIN_PORT}", *map(str, words)]
         return subprocess.run(command, capture_output=True, text=True, timeout=START_SECONDS, check=False).stdout
+
+    @contextlib.contextmanager
+    def having(self, *added: Object) -> Iterator[None]:
+        """Adds objects for the length of a block, and waits until both peers serve each change."""
+        try:
+            self.folder.put("added.json", list(added))
+            self.meshctl("wait")
+            yield
+        finally:
+            (self.folder.folders["source"] / "added.json").unlink(missing_ok=True)
+            self.meshctl("wait")
 
     def metric(self, node: int, name: str, *labels: str) -> float:
         return metrics.total(metrics.scrape(own_address(node)), name, *labels)

@@ -90,6 +90,10 @@ def tls_policy(service: str, hostname: str) -> Object:
                         spec={"targetRefs": [{"group": "", "kind": "Service", "name": service}], "validation": validation})
 
 
+def denial(target: Object, rule: Object) -> Object:
+    return objects.make(objects.MESHGATE_API, "AuthorizationPolicy", "ai/deny", spec={"targetRefs": [target], "action": "DENY", "rules": [rule]})
+
+
 def picker_certificate(folder: Path, authority: Certificate) -> Path:
     """Returns a file with the certificate and its key."""
     chain = folder / "picker.crt"
@@ -158,6 +162,9 @@ def everything(folder: Path, authority: Certificate, key_set: str) -> list[Objec
         *(route(f"{mode}-timed", {mode: 1}, timeouts={"request": f"{TIMEOUT_SECONDS}s"}) for mode in MODES),
         *(route(f"{mode}-jwt", {mode: 1}) for mode in MODES),
         route_policy("jwt", [f"{mode}-jwt" for mode in MODES], jwt=jwt),
+        *(route(f"{mode}-authorized", {mode: 1}) for mode in MODES),
+        route_policy("authorized", [f"{mode}-authorized" for mode in MODES],
+                     externalAuth={"protocol": "GRPC", "backendRef": {"name": "plain-picker", "port": PICKER_PORT}}),
         route("limited", {"closed": 1}),
         route_policy("limited", ["limited"], maxBodySize=str(BODY_LIMIT)),
         route("weighted", {"closed": 3, "right": 1, "void": 0}),

@@ -4,9 +4,10 @@ import hashlib
 from functools import partial
 from typing import Any
 
-from pools.calls import PROTOCOLS, WAYS, Call, tokens
+from pools.calls import PROTOCOLS, SECONDS, WAYS, Call, tokens
 from pools.lab import Checks, Lab
-from pools.manifests import BODY_LIMIT, HOST, MODES
+from pools.manifests import BODY_LIMIT, HOST, MODES, PICKER_PORT, TLS_PICKERS, denial
+from pools.manifests import pod as pod_object
 from testkit.objects import Object
 
 MIB = 1 << 20
@@ -160,7 +161,12 @@ def admission(lab: Lab) -> Checks:
         yield f"{MODES[mode]}: a rejected client never reaches the picker", partial(rejected, lab, mode)
         yield f"{MODES[mode]}: the picker sees the claim, but not the token", partial(admitted, lab, mode, headers)
         for name, change in CLAIM_CHANGES.items():
-            yield f"{MODES[mode]}: a picker that {name} has failed", partial(changed_claim, lab, mode, headers, change)
+            yield f"{MODES[mode]}: a picker that {name} has failed", partial(changed_identity, lab, (mode, "jwt"), headers, change)
+        for name, change in CLAIM_CHANGES.items():
+            yield (f"{MODES[mode]}: so has one that {name}, if an authorization service has decided it",
+                   partial(changed_identity, lab, (mode, "authorized"), {"x-team": "forged"}, change))
+        yield f"{MODES[mode]}: a picker cannot set a header that the Gateway denies", partial(denied_header, lab, mode)
+    yield "a new policy that denies the picker ends its open streams", partial(denied_picker, lab)
 
 
 def rejected(lab: Lab, mode: str) -> None:
@@ -178,8 +184,30 @@ def admitted(lab: Lab, mode: str, headers: dict[str, str]) -> None:
             call.expect("the user and the token", (seen.get("x-user"), seen.get("authorization")), ("ann", None))
 
 
-def changed_claim(lab: Lab, mode: str, headers: dict[str, str], change: Object) -> None:
-    for call in lab.each_way(f"{mode}-jwt", picker=change, headers=headers):
+def changed_identity(lab: Lab, route: tuple[str, str], headers: dict[str, str], change: Object) -> None:
+    mode, authentication = route
+    for call in lab.each_way(f"{mode}-{authentication}", picker=change, headers=headers):
         call.expect_early_failure(mode)
         for pod in call.record["pods"]:
             call.expect("the user and the team", (pod["headers"].get("x-user"), pod["headers"].get("x-team")), ("ann", None))
+
+
+def denied_header(lab: Lab, mode: str) -> None:
+    with lab.having(denial({"kind": "Gateway", "name": "front"}, {"httpAttributes": {"headers": [{"name": "x-role", "value": "root"}]}})):
+        for call in lab.each_way(mode, picker={"set": {"x-role": "guest"}}):
+            call.expect_served()
+        for call in lab.each_way(mode, picker={"set": {"x-role": "root"}}):
+            call.expect_early_failure(mode)
+            call.require(all("x-role" not in pod["headers"] for pod in call.record["pods"]), "a pod has the header")
+
+
+def denied_picker(lab: Lab) -> None:
+    with lab.having(pod_object(TLS_PICKERS["main-picker"], "picker")):
+        calls = lab.start(Call("closed", way, pause=True, seconds=3 * SECONDS) for way in WAYS)
+        lab.await_first_token(calls)
+        policy = denial({"kind": "Pod", "selector": {"matchLabels": {"app": "picker"}}}, {"networkAttributes": {"ports": [PICKER_PORT]}})
+        with lab.having(pod_object(TLS_PICKERS["main-picker"], "picker"), policy):
+            lab.eventually(calls, lambda call: call.stream["ended_at"], "the picker's stream is still open")
+            lab.resume(calls)
+            for call in lab.finish(calls):
+                call.require(call.client["error"], "the response looks complete")

@@ -69,7 +69,7 @@ fn listing_of(text: &str) -> Option<Vec<&'static str>> {
     match kind.name() {
         name if kinds::ROUTE_KINDS.contains(&name) => Some(vec!["routes", "--kind", name]),
         "Gateway" | "IngressClass" => Some(vec!["gateways"]),
-        "Service" | "ServiceImport" | "EndpointSlice" => Some(vec!["endpoints"]),
+        name if name == "EndpointSlice" || kinds::SERVICE_KINDS.contains(&name) => Some(vec!["endpoints"]),
         _ => kind.is_policy().then(|| vec!["policies"]),
     }
 }

@@ -198,7 +198,7 @@ fn has_listeners(object: &Object) -> bool {
 }
 
 fn is_backend(object: &Object) -> bool {
-    matches!(object.kind, "Service" | "ServiceImport")
+    kinds::SERVICE_KINDS.contains(&object.kind)
 }
 
 fn has_rules(object: &Object) -> bool {

@@ -33,7 +33,7 @@ if its traffic waits for another autoscaler.";
 pub struct Args {
     /// Show only this Service, as service/NAMESPACE/NAME[:PORT], NAMESPACE/NAME or NAME
     #[allow(rustdoc::broken_intra_doc_links, reason = "the comment is help text")]
-    #[arg(value_parser = |text: &str| Selector::parse(text, &["Service", "ServiceImport"]))]
+    #[arg(value_parser = |text: &str| Selector::parse(text, &kinds::SERVICE_KINDS))]
     service: Option<Selector>,
     /// Show only the backends of this route or Ingress, as KIND/NAMESPACE/NAME or NAMESPACE/NAME
     #[arg(long, value_parser = Selector::route)]
@@ -58,7 +58,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         let backends = response.endpoints.iter().map(|it| &it.backend).chain(&response.empty_backends);
         let listed = BTreeSet::from_iter(backends.map(|backend| service(backend)));
         let is_listed = |Finding { object, .. }: &Finding| {
-            matches!(object.kind.as_str(), "Service" | "XBackend" | "ServiceImport")
+            (object.kind == "XBackend" || kinds::SERVICE_KINDS.contains(&object.kind.as_str()))
                 && listed.contains(&kinds::reference(
                     "Service",
                     &object.namespace,

@@ -18,7 +18,7 @@ struct Paths {
     paths: Vec<BackendPath>,
 }
 
-/// Parses `service/NAMESPACE/NAME` or `NAMESPACE/NAME`.
+/// Parses `KIND/NAMESPACE/NAME`, or `NAMESPACE/NAME` for a Service.
 pub fn service(text: &str) -> Result<ExplainBackendRequest, String> {
     match text.split('/').collect::<Vec<_>>()[..] {
         [namespace, name] | ["service" | "svc", namespace, name] if !namespace.is_empty() && !name.is_empty() => {
@@ -26,6 +26,14 @@ pub fn service(text: &str) -> Result<ExplainBackendRequest, String> {
             namespace.clone_into(&mut request.namespace);
             name.clone_into(&mut request.name);
             Ok(request)
+        }
+        [_, _, _] => {
+            let kinds::Selector { kind, namespace, name, .. } = kinds::Selector::parse(text, &kinds::SERVICE_KINDS)?;
+            service(&format!(
+                "{}/{}",
+                namespace.unwrap_or_default(),
+                kinds::service_name(kind.unwrap_or_default(), &name)
+            ))
         }
         _ => Err("expected NAMESPACE/NAME".to_owned()),
     }

@@ -10,6 +10,9 @@ use crate::failure::Failure;
 /// The kinds that have rules.
 pub const ROUTE_KINDS: [&str; 6] = ["HTTPRoute", "GRPCRoute", "TLSRoute", "TCPRoute", "UDPRoute", "Ingress"];
 
+/// The kinds whose endpoints can be listed by their names.
+pub const SERVICE_KINDS: [&str; 3] = ["Service", "ServiceImport", "InferencePool"];
+
 /// An object named on the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
@@ -166,9 +169,10 @@ pub fn backend(backend: &str) -> String {
     reference("Service", "", backend)
 }
 
-/// The name by which peers know a Service or ServiceImport.
+/// The name by which peers know an object of one of the [`SERVICE_KINDS`].
 pub fn service_name(kind: &str, name: &str) -> String {
-    if kind == "ServiceImport" { format!("{name}{}", Key::IMPORT_SUFFIX) } else { name.to_owned() }
+    let suffix = Key::SERVICE_SUFFIXES.into_iter().find(|(own, _)| *own == kind).map_or("", |(_, suffix)| suffix);
+    format!("{name}{suffix}")
 }
 
 /// The namespace in a [`reference()`].

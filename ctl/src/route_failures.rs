@@ -59,7 +59,11 @@ impl fmt::Display for RouteFailure {
         f.write_str(if self.reason == "ok" { "from the backend" } else { &self.reason })?;
         if let Some(backend) = &self.backend {
             let word = if self.reason == "ok" { "" } else { " for" };
-            write!(f, "{word} {}{backend}", if backend.contains('/') { "service/" } else { "" })?;
+            write!(
+                f,
+                "{word} {}",
+                if backend.contains('/') { crate::kinds::backend(backend) } else { backend.clone() }
+            )?;
         }
         let age = human::age(Duration::from_millis(self.age_ms));
         let nodes = human::some_of(&Vec::from_iter(self.nodes.iter().map(String::as_str)));

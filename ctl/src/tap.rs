@@ -101,7 +101,10 @@ fn party(text: &str) -> Result<String, String> {
     match text.split('/').collect::<Vec<_>>()[..] {
         ["namespace", name] => Ok(name.to_owned()),
         ["serviceaccount" | "sa", namespace, name] => Ok(format!("{namespace}/{name}")),
-        [_, _, _] => Selector::parse(text, &["Pod", "Service"]).map(|selector| selector.filter()),
+        [_, _, _] => {
+            let selector = Selector::parse(text, &[&["Pod"][..], &kinds::SERVICE_KINDS].concat())?;
+            Ok(kinds::service_name(selector.kind.unwrap_or_default(), &selector.filter()))
+        }
         _ => Ok(text.to_owned()),
     }
 }

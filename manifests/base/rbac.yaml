@@ -51,6 +51,9 @@ rules:
 - apiGroups: [multicluster.x-k8s.io]
   resources: [serviceimports]
   verbs: [get, list, watch]
+- apiGroups: [inference.networking.k8s.io]
+  resources: [inferencepools]
+  verbs: [get, list, watch]
 # Certificates, trust bundles and credentials. meshgate reads only those that other objects refer to, by name.
 # Users choose the names, so the rule cannot be narrower.
 - apiGroups: [""]
@@ -71,6 +74,9 @@ rules:
   verbs: [patch, update]
 - apiGroups: [gateway.networking.x-k8s.io]
   resources: [xbackends/status, xbackendtrafficpolicies/status, xmeshes/status, xtelemetrypolicies/status]
+  verbs: [patch, update]
+- apiGroups: [inference.networking.k8s.io]
+  resources: [inferencepools/status]
   verbs: [patch, update]
 - apiGroups: [meshgate.dev]
   resources: [authorizationpolicies/status, routepolicies/status]

@@ -849,6 +849,22 @@ tests:
     exp_samples:
     - {labels: '{alertname="MeshgateStandbyInUse"}', value: 1}
 
+- name: one picker keeps failing, and another restarts
+  interval: 1m
+  input_series:
+  - {series: 'meshgate_picker_failures_total{instance="a:15020",backend="ai/llm.inferencepool:8000",cause="unreachable"}', values: 0+5x30}
+  - {series: 'meshgate_picker_failures_total{instance="a:15020",backend="ai/other.inferencepool:8000",cause="broken"}', values: 0x5 9x25}
+  alert_rule_test:
+  - {alertname: MeshgatePickerFailing, eval_time: 8m, exp_alerts: []}
+  - alertname: MeshgatePickerFailing
+    eval_time: 18m
+    exp_alerts:
+    - exp_labels: {severity: warning, backend: 'ai/llm.inferencepool:8000', cause: unreachable}
+      exp_annotations:
+        summary: An endpoint picker keeps failing
+        description: The picker of ai/llm.inferencepool:8000 fails with the cause unreachable. The gateways' logs have the details.
+        runbook_url: docs/guides/troubleshooting.md#meshgatepickerfailing
+
 - name: single waits fail, of a request, a stream and a pod's connection; failures from before the first scrape do not count
   interval: 1m
   input_series:

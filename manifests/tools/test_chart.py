@@ -354,6 +354,7 @@ class ScaleToZero(unittest.TestCase):
         self.assertEqual(self.granted(served, "apps"), self.NEEDED)
         self.assertIn(("events", "create"), self.granted(served, ""))
         self.assertIn(("serviceimports", "watch"), self.granted(served, "multicluster.x-k8s.io"))
+        self.assertIn(("inferencepools/status", "update"), self.granted(served, "inference.networking.k8s.io"))
         self.assertEqual(self.granted(everywhere, "apps") | self.granted(everywhere, "multicluster.x-k8s.io"), set())
         self.assertNotIn(("events", "create"), self.granted(everywhere, ""))
 

@@ -81,6 +81,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "node/fuzz",
             "node/dataplane/src/proxy/filter/external_auth/grpc.rs",
             "node/dataplane/src/proxy/filter/external_auth/grpc_fields.rs",
+            "node/dataplane/src/proxy/upstream/picker",
             "node/dataplane/src/proxy/upstream/health_checks/grpc.rs",
             "node/dataplane/src/proxy/telemetry",
         ],
@@ -99,6 +100,10 @@ const IMPURE: &[&str] = &["tokio", "kube", "quinn", "hyper", "rustls", "prost", 
 
 /// The files outside `app` that spawn a task or thread, and what ends it.
 const SPAWNS: &[(&str, &str)] = &[
+    (
+        "node/dataplane/src/proxy/upstream/picker/stream.rs",
+        "a finished call, until the picker has closed it or 5 s have passed",
+    ),
     ("node/ambient/src/cni/installer.rs", "keeps the CNI plugin installed: joined when the helper stops"),
     ("node/ambient/src/cni/plugin/request.rs", "one request to the helper: has timeouts, or ends with the plugin"),
     ("node/ambient/src/helper/mod.rs", "the helper's threads: joined by `run`, or end with the process"),

@@ -12,6 +12,7 @@ import (
 	"sync"
 
 	core "github.com/envoyproxy/go-control-plane/envoy/config/core/v3"
+	auth "github.com/envoyproxy/go-control-plane/envoy/service/auth/v3"
 	extproc "github.com/envoyproxy/go-control-plane/envoy/service/ext_proc/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
@@ -77,6 +78,7 @@ func servePicker(listener net.Listener, certificate *tls.Certificate) error {
 	server := grpc.NewServer(options...)
 	picker := &picker{Listener: listener}
 	extproc.RegisterExternalProcessorServer(server, picker)
+	auth.RegisterAuthorizationServer(server, authorizer{})
 	return server.Serve(picker)
 }
 

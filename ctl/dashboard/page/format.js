@@ -22,6 +22,9 @@ export const policies = (route) => route.qualifiedPolicies || route.policies;
  * @type {(kind: string, name: string, namespace?: string) => string}
  */
 export function qualified(kind, name, namespace = "") {
+  // The Service that stands for another kind of backend is spelled as that object.
+  const declared = kind === "service" && /^(.+)\.(serviceimport|inferencepool)(:\d+)?$/.exec(name);
+  if (declared) return qualified(declared[2] ?? kind, `${declared[1]}${declared[3] ?? ""}`, namespace);
   if (name.includes("/")) return `${kind}/${name}`;
   return name && namespace ? reference({ kind, namespace, name }) : name;
 }

@@ -23,7 +23,7 @@ use crate::screen::Screen;
 /// The most findings that are printed below a table.
 const MAX_NOTES: usize = 10;
 const GATEWAY_KINDS: [&str; 5] = ["Gateway", "ListenerSet", "GatewayClass", "IngressClass", "GatewayParameters"];
-const BACKEND_KINDS: [&str; 4] = ["Service", "EndpointSlice", "XBackend", "ServiceImport"];
+const BACKEND_KINDS: [&str; 5] = ["Service", "EndpointSlice", "XBackend", "ServiceImport", "InferencePool"];
 
 /// What a listing is about.
 #[derive(Clone, Copy)]

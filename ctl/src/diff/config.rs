@@ -256,9 +256,14 @@ fn gateway_rules(table: &Table, resources: &BTreeMap<Key, Arc<Resource>>) -> BTr
 
 /// The key and the selector of a Service, if it has a selector.
 fn service_selector(object: &Object) -> Option<(Key, ServiceSelector)> {
-    let Spec::Service(service) = &object.spec else { return None };
+    let selector = match &object.spec {
+        Spec::Service(service) => service.selector.clone()?,
+        Spec::InferencePool(pool) => pool.selector(),
+        _ => return None,
+    };
     let name = &object.meta.object;
-    Some((Key::new(Kind::Service, &name.namespace, &name.name), service.selector.clone()?))
+    let service = crate::kinds::service_name(name.kind.name(), &name.name);
+    Some((Key::new(Kind::Service, &name.namespace, &service), selector))
 }
 
 /// The reference and the hosts of a route or Ingress. A canary is part of another Ingress's route.
@@ -285,6 +290,7 @@ fn assumption(assumed: &[Object]) -> impl Iterator<Item = Uncovered> {
     [
         ObjectKind::Service,
         ObjectKind::ServiceImport,
+        ObjectKind::InferencePool,
         ObjectKind::Secret,
         ObjectKind::ConfigMap,
         ObjectKind::ClusterTrustBundle,

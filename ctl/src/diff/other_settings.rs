@@ -52,13 +52,13 @@ pub fn digest(resource: &Resource) -> Option<String> {
         ),
         Resource::Route(route) => unlisted!(
             route, Route::default();
-            generation, created, attachments, rules, needs, policies,
+            generation, created, attachments, rules, needs, policies, pickers,
             ingress.request_buffering, ingress.cookie.omits_same_site, ingress.cookie.has_expires, ingress.directories
         ),
         Resource::Service(service) => unlisted!(
             service, Service::default();
             ports, udp, affinity, distribution, internal_local, cluster_ips, retry, exposure, selector, http_ports,
-            endpoint_wait, sleep
+            endpoint_wait, sleep, picker
         ),
         Resource::Pod(pod) => unlisted!(pod, Pod::default(); workload, exclusions, host_addresses, foreign_policy),
         // `restrictions` spells the fields of `access` that it does not know.

@@ -319,6 +319,11 @@ pub fn of_backend(config: &Config, target: &BackendTarget, rule: Spoken, facts: 
             facts.setting("retry budget", port.retry.spell());
             facts.setting("wait for endpoints", table.endpoint_wait(service).spell());
             facts.add(Aspect::Backend, "pods", pods);
+            if let Some(picker) = table.endpoint_picker(target) {
+                let tls = if picker.is_plain_text { " without TLS" } else { "" };
+                facts.add(Aspect::Backend, "endpoint picker", format!("{picker}{tls}"));
+                of_auxiliary(config, &picker.target, facts);
+            }
         }
         BackendTarget::External(external) => {
             add(external.app, external.tls.as_ref(), external.proxy_protocol);
@@ -337,12 +342,13 @@ pub fn of_auxiliary(config: &Config, target: &BackendTarget, facts: &mut Facts) 
 
 /// The pods behind a Service's port.
 fn pods_of(pods: &ServiceSelector, port: u16) -> String {
-    let target = pods.target_ports.iter().find(|(own, _)| *own == port).map(|(_, target)| match target {
+    let targets = pods.target_ports.iter().filter(|(own, _)| *own == port).map(|(_, target)| match target {
         PodPort::Number(number) => number.to_string(),
         PodPort::Name(name) => name.clone(),
         other => text::fingerprint(other),
     });
-    options(&[("labels", Some(pods.labels.to_string())), ("port", target)])
+    let targets = Some(Vec::from_iter(targets).join(" and ")).filter(|all| !all.is_empty());
+    options(&[("labels", Some(pods.labels.to_string())), ("port", targets)])
 }
 
 fn secret(certificate: &Key) -> String {

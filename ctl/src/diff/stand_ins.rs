@@ -6,11 +6,14 @@ use std::net::Ipv4Addr;
 
 use meshgate_core::htpasswd;
 use meshgate_core::intent::{BackendRef, DeclaredKeys, Filter, ObjectReference, TrustBundle};
-use meshgate_core::object::{ClientId, Ingress, Object, ObjectKind, ObjectRef, RoutePolicy, Spec};
+use meshgate_core::object::{ClientId, InferencePool, Ingress, Object, ObjectKind, ObjectRef, RoutePolicy, Spec};
 use meshgate_core::resource::Resource;
 use meshgate_core::snapshot::{BackendTarget, Endpoint, EndpointSlice, Key, Kind};
 
 use crate::stand_in::{self, Expected};
+
+/// The target port of an InferencePool that is not among the objects. A reference to a pool names none.
+const ASSUMED_POOL_PORT: u16 = 8000;
 
 /// The Services, Secrets and CA bundles that some objects refer to.
 #[derive(Default)]
@@ -32,6 +35,7 @@ pub fn of<'o>(objects: impl Iterator<Item = &'o Object>) -> Wanted {
         match &object.spec {
             Spec::Ingress(ingress) => wanted.of_ingress(namespace, ingress),
             Spec::RoutePolicy(policy) => wanted.of_policy(namespace, policy),
+            Spec::InferencePool(pool) => pool.picker.iter().for_each(|picker| wanted.port(namespace, picker)),
             spec => {
                 for rule in spec.as_route().iter().flat_map(|route| &route.rules) {
                     let of_filters = rule.filters.iter().filter_map(|filter| match filter {
@@ -113,6 +117,11 @@ impl Wanted {
                 Spec::Service(service) => Some(stand_in::object(name, Spec::ServiceImport(service))),
                 _ => None,
             },
+            ObjectKind::InferencePool => {
+                let mut pool = InferencePool::default();
+                pool.target_ports.push(ASSUMED_POOL_PORT);
+                Some(stand_in::object(name, Spec::InferencePool(pool.into())))
+            }
             ObjectKind::Secret => Some(expected.secret(name)),
             ObjectKind::ConfigMap | ObjectKind::ClusterTrustBundle => {
                 let bundle = TrustBundle { certificates: vec![name.to_string().into_bytes()], revocations: Vec::new() };

@@ -24,7 +24,9 @@ fn is_gateway_api(kind: ObjectKind) -> bool {
 }
 
 fn is_custom(kind: ObjectKind) -> bool {
-    is_gateway_api(kind) || kind.group() == OWN_GROUP || kind == ObjectKind::ServiceImport
+    is_gateway_api(kind)
+        || kind.group() == OWN_GROUP
+        || matches!(kind, ObjectKind::ServiceImport | ObjectKind::InferencePool)
 }
 
 pub(super) async fn read(cluster: &Cluster) -> Definitions {

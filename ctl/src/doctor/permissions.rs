@@ -112,6 +112,11 @@ const OPTIONAL: &[Optional] = &[
         remedy: "Add these permissions to the reconciler's role before you refer to a ServiceImport.",
     },
     Optional {
+        covers: |need| need.group == ObjectKind::InferencePool.group(),
+        problem: "the reconciler cannot serve InferencePools",
+        remedy: "Add these permissions to the reconciler's role before you refer to an InferencePool.",
+    },
+    Optional {
         covers: |need| need.name.starts_with(FURTHER_NODE_RECORDS),
         problem: "the reconciler cannot record thousands of removed Nodes",
         remedy: "Add these permissions to the reconciler's Role if your cluster replaces thousands of Nodes in four days.",
@@ -159,11 +164,11 @@ impl Need {
 /// The verb with which the status of a kind is written, if it is.
 fn status_verb(kind: ObjectKind) -> Option<&'static str> {
     use ObjectKind::{AuthorizationPolicy, BackendTlsPolicy, Gateway, GatewayClass, Ingress, ListenerSet, Mesh};
-    use ObjectKind::{BackendTrafficPolicy, RoutePolicy, TelemetryPolicy, XBackend};
+    use ObjectKind::{BackendTrafficPolicy, InferencePool, RoutePolicy, TelemetryPolicy, XBackend};
     match kind {
         Ingress => Some("patch"),
         GatewayClass | Gateway | ListenerSet | BackendTlsPolicy | Mesh | AuthorizationPolicy => Some("update"),
-        RoutePolicy | XBackend | BackendTrafficPolicy | TelemetryPolicy => Some("update"),
+        RoutePolicy | XBackend | BackendTrafficPolicy | TelemetryPolicy | InferencePool => Some("update"),
         _ => kind.is_route().then_some("update"),
     }
 }

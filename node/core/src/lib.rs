@@ -32,6 +32,7 @@ pub mod local_reply;
 pub mod log_fields;
 pub mod misleading;
 pub mod object;
+pub mod picker;
 mod precedence;
 pub mod printable;
 pub mod regex_samples;

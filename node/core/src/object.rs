@@ -9,6 +9,7 @@
 mod config_map;
 mod finding;
 mod gateway;
+mod inference_pool;
 mod ingress;
 mod kind;
 mod labels;
@@ -26,6 +27,7 @@ pub(crate) use config_map::StreamTarget;
 pub use config_map::{ConfigMap, ControllerSettings};
 pub use finding::Finding;
 pub use gateway::{Gateway, Route};
+pub use inference_pool::InferencePool;
 pub use ingress::Ingress;
 pub use kind::ObjectKind;
 pub use labels::ObjectLabels;

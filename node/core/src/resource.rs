@@ -8,6 +8,7 @@
 mod cluster;
 mod frontend;
 mod gateway;
+mod picker;
 mod policy;
 pub(crate) mod references;
 
@@ -15,6 +16,8 @@ use std::sync::Arc;
 
 pub use cluster::{AddressPlan, Node, Pod, Service};
 pub use gateway::{Gateway, GatewayOptions, Route};
+pub use picker::EndpointPicker;
+pub(crate) use picker::failure_mode;
 pub use policy::{AuthorizationPolicy, KeySet, PolicySettings, RoutePolicy};
 
 #[cfg(doc)]

@@ -23,6 +23,14 @@ fn waiting(name: &str, wait: &str, of_rule: &str) -> String {
     ])
 }
 
+/// A policy that keeps the tests' clients from a route.
+fn closing(route: &str) -> String {
+    format!(
+        "apiVersion: meshgate.dev/v1alpha1\nkind: RoutePolicy\nmetadata: {{name: closed}}\nspec:\n  \
+         targetRefs: [{{group: gateway.networking.k8s.io, kind: HTTPRoute, name: {route}}}]\n  addresses: {{allow: [192.0.2.0/24]}}\n"
+    )
+}
+
 fn waiters(peer: &Peer, service: &str) -> usize {
     peer.metric(&format!("meshgate_endpoint_waiters{{backend=\"default/{service}:80\"}}"))
 }
@@ -71,17 +79,33 @@ fn traffic_waits_until_a_pod_accepts_it() {
 }
 
 #[test]
+fn a_restriction_that_comes_during_the_wait_keeps_the_request_from_the_pod() {
+    let folder = tempfile::tempdir().unwrap();
+    declare(folder.path(), "", &[waiting("cart", "1m", "")]);
+    let peer = Peer::start(folder.path(), 208, &[], "");
+    peer.wait_until_serving();
+    let at = peer.at(HTTP);
+    let client = spawn(move || post(&at, "/cart", 10));
+    peer.eventually("the request waits", || waiters(&peer, "cart") == 1);
+
+    let (pod, received) = recording_pod("127.208.0.9:0", "pod", 200);
+    let slice = Service::new("default", "cart", "HTTPRoute").slice(pod, None);
+    manifests::write(folder.path(), "pods", &manifests::join(&[closing("cart"), slice]));
+    let response = client.join().unwrap();
+    assert!(response.contains("revoked"), "{response}");
+    assert_eq!(received.lock().len(), 0);
+}
+
+#[test]
 fn the_wait_and_the_number_of_waiters_are_bounded() {
     let folder = tempfile::tempdir().unwrap();
-    let closed = "apiVersion: meshgate.dev/v1alpha1\nkind: RoutePolicy\nmetadata: {name: closed}\nspec:\n  \
-                  targetRefs: [{group: gateway.networking.k8s.io, kind: HTTPRoute, name: closed}]\n  addresses: {allow: [192.0.2.0/24]}\n";
     let objects = [
         waiting("brief", "200ms", ""),
         waiting("timed", "1m", "timeouts: {request: 200ms},"),
         waiting("mistaken", "1h", ""),
         waiting("closed", "1m", ""),
         waiting("crowded", "1m", ""),
-        closed.to_owned(),
+        closing("closed"),
     ];
     declare(folder.path(), "", &objects);
     let peer = Peer::start(folder.path(), 228, &["prlimit", "--nofile=1024"], "");

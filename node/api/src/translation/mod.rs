@@ -22,6 +22,7 @@ pub(crate) mod foreign;
 mod gateway;
 mod gateway_tls;
 mod grpc;
+mod inference_pool;
 mod ingress;
 mod keypair;
 mod listener_set;
@@ -281,6 +282,7 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
         ObjectKind::NetworkPolicy => Spec::NetworkPolicy(network_policy::policy(value, check)),
         ObjectKind::AuthorizationPolicy => Spec::AuthorizationPolicy(authorization::policy(value, check)),
         ObjectKind::RoutePolicy => Spec::RoutePolicy(Box::new(route_policy::policy(&value, check))),
+        ObjectKind::InferencePool => Spec::InferencePool(inference_pool::pool(decode(value, check)?, check).into()),
         ObjectKind::XBackend => Spec::XBackend(xbackend::backend(decode(value, check)?, check).into()),
         ObjectKind::BackendTrafficPolicy => {
             Spec::BackendTrafficPolicy(backend_traffic::policy(decode(value, check)?, check))

@@ -6,6 +6,7 @@ mod authorization;
 mod backend_tls;
 mod directory;
 mod experimental;
+mod inference_pools;
 mod ingress_nginx;
 mod ingress_requests;
 mod mesh;

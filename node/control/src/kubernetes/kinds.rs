@@ -47,7 +47,8 @@ impl WatchedKind {
     /// such a kind nothing opens, so the rest of the configuration can be published.
     pub(super) fn is_denied_and_optional(&self, error: &str) -> bool {
         let is_experimental = self.kind.group() == "gateway.networking.x-k8s.io";
-        let is_later = matches!(self.kind, ObjectKind::ClusterTrustBundle | ObjectKind::ServiceImport);
+        let is_later =
+            matches!(self.kind, ObjectKind::ClusterTrustBundle | ObjectKind::ServiceImport | ObjectKind::InferencePool);
         (is_experimental || is_later) && error.contains("is forbidden")
     }
 
@@ -65,6 +66,7 @@ impl WatchedKind {
             | ObjectKind::BackendTlsPolicy
             | ObjectKind::RoutePolicy
             | ObjectKind::XBackend
+            | ObjectKind::InferencePool
             | ObjectKind::BackendTrafficPolicy
             | ObjectKind::TelemetryPolicy
             | ObjectKind::Ingress

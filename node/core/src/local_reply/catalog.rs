@@ -7,6 +7,24 @@ use super::LocalReply;
 /// A RoutePolicy responded in place of a backend.
 pub const DIRECT_RESPONSE: &str = "direct_response";
 
+/// The endpoint picker of an InferencePool responded in place of a pod.
+pub const PICKER_RESPONSE: &str = "picker_response";
+
+/// An endpoint picker has failed before any pod got the request.
+pub const PICKER_UNAVAILABLE: LocalReply = LocalReply::error(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "picker_unavailable",
+    "the endpoint picker of the InferencePool has failed; the request was not sent, so it is safe to retry",
+);
+
+/// An endpoint picker has failed while a pod had the request.
+pub const PICKER_BROKEN: LocalReply = LocalReply::error(
+    StatusCode::SERVICE_UNAVAILABLE,
+    "picker_broken",
+    "the endpoint picker of the InferencePool failed; a model server may have received the request, so retry only if \
+     the request is idempotent",
+);
+
 /// TLS to a pod failed.
 pub const UPSTREAM_TLS_FAILED: &str = "upstream_tls_failed";
 

@@ -8,6 +8,7 @@ const CORE: &str = "";
 const DISCOVERY: &str = "discovery.k8s.io";
 const GATEWAY: &str = "gateway.networking.k8s.io";
 const GATEWAY_EXPERIMENTAL: &str = "gateway.networking.x-k8s.io";
+const INFERENCE: &str = "inference.networking.k8s.io";
 const MESHGATE: &str = "meshgate.dev";
 const MULTICLUSTER: &str = "multicluster.x-k8s.io";
 const NETWORKING: &str = "networking.k8s.io";
@@ -90,6 +91,7 @@ kinds! {
     TelemetryPolicy: "XTelemetryPolicy", GATEWAY_EXPERIMENTAL, ["v1alpha1"], "xtelemetrypolicies", [], Namespaced;
     ClusterTrustBundle: "ClusterTrustBundle", CERTIFICATES, ["v1", "v1beta1"], "clustertrustbundles", [], Cluster;
     ServiceImport: "ServiceImport", MULTICLUSTER, ["v1beta1", "v1alpha1"], "serviceimports", ["svcim"], Namespaced;
+    InferencePool: "InferencePool", INFERENCE, ["v1"], "inferencepools", ["infpool"], Namespaced;
 }
 
 impl ObjectKind {

@@ -23,7 +23,7 @@ impl Object {
     /// Returns whether this object needs pod information. `mesh` is true if routes with a Service parent are served.
     pub fn concerns_pods(&self, mesh: bool) -> bool {
         match &self.spec {
-            Spec::AuthorizationPolicy(_) => true,
+            Spec::AuthorizationPolicy(_) | Spec::InferencePool(_) => true,
             Spec::GatewayParameters(parameters) => parameters.network_identity.is_some(),
             Spec::XBackend(backend) => matches!(backend.destination, XBackendDestination::Pods(_)),
             Spec::EndpointSlice(_) => self.labeled_import().is_some(),

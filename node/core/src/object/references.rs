@@ -4,13 +4,14 @@ use super::{Object, ObjectKind, ObjectRef, Route, Spec};
 use crate::intent::{BackendRef, EndpointSlice, Filter, Listener, ObjectReference, ServiceHost};
 
 /// The kinds whose references are tracked, because they can be created, changed and deleted independently.
-pub(crate) const REFERENCED_KINDS: [ObjectKind; 6] = [
+pub(crate) const REFERENCED_KINDS: [ObjectKind; 7] = [
     ObjectKind::Service,
     ObjectKind::Secret,
     ObjectKind::ConfigMap,
     ObjectKind::XBackend,
     ObjectKind::ClusterTrustBundle,
     ObjectKind::ServiceImport,
+    ObjectKind::InferencePool,
 ];
 
 impl Object {
@@ -52,6 +53,7 @@ impl Object {
                 let authorities = own.tls.iter().flat_map(|tls| &tls.authorities);
                 authorities.chain(&own.client_certificate).filter_map(reference).collect()
             }
+            Spec::InferencePool(pool) => pool.picker.iter().filter_map(backend).collect(),
             Spec::BackendTrafficPolicy(policy) => {
                 policy.targets.iter().filter_map(|to| target(&to.group, &to.kind, None, &to.name)).collect()
             }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use super::{
-    AuthorizationPolicy, ConfigMap, Gateway, GatewayParameters, Ingress, Meta, ObjectRef, Pod, Route, RoutePolicy,
-    Service,
+    AuthorizationPolicy, ConfigMap, Gateway, GatewayParameters, InferencePool, Ingress, Meta, ObjectRef, Pod, Route,
+    RoutePolicy, Service,
 };
 use crate::intent::{
     BackendTlsPolicy, BackendTrafficPolicy, Certificate, EndpointSlice, GatewayClass, IngressClass, ListenerSet,
@@ -99,6 +99,8 @@ pub enum Spec {
     OpaqueSecret(BTreeMap<String, snapshot::SecretValue>),
     /// A ServiceImport, represented as a Service whose cluster IPs are `spec.ips`.
     ServiceImport(Box<Service>),
+    /// An InferencePool.
+    InferencePool(Box<InferencePool>),
 }
 
 impl Spec {

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use super::EndpointPicker;
 use crate::sanitize::Cidr;
 use crate::sleep::SleepState;
 use crate::snapshot::{
@@ -42,6 +43,8 @@ pub struct Service {
     pub endpoint_wait: Option<Duration>,
     /// The state of its workloads, if one of them may sleep.
     pub sleep: Option<SleepState>,
+    /// The endpoint picker, if the Service stands for an InferencePool that has one.
+    pub picker: Option<Box<EndpointPicker>>,
 }
 
 /// A pod. Its namespace and name are in its key.

@@ -1,8 +1,8 @@
 //! Gateways and routes.
 
 use crate::snapshot::{
-    Attachment, GatewayAddress, IngressBehavior, Key, Kind, Listener, MovedHosts, NetworkIdentity, NodeSelector,
-    Parameters, PolicyBinding, Rule,
+    Attachment, BackendTarget, GatewayAddress, IngressBehavior, Key, Kind, Listener, MovedHosts, NetworkIdentity,
+    NodeSelector, Parameters, PolicyBinding, Rule,
 };
 #[cfg(doc)]
 use crate::snapshot::{Certificate, TlsHost};
@@ -92,4 +92,6 @@ pub struct Route {
     pub policies: Vec<PolicyBinding>,
     /// What the route of an Ingress does as in ingress-nginx.
     pub ingress: IngressBehavior,
+    /// The endpoint pickers of its InferencePools. Its Gateways reach those as they reach its backends.
+    pub pickers: Vec<BackendTarget>,
 }

@@ -28,7 +28,7 @@ pub(super) const CONNECTION_HEADERS: [&str; 7] = [
 ];
 
 /// Patterns for the headers that state a verified certificate.
-const CERTIFICATE_HEADERS: [&str; 5] =
+pub(crate) const CERTIFICATE_HEADERS: [&str; 5] =
     ["client-cert*", "ssl-client-*", "x-ssl-client-*", "x-client-cert", "x-forwarded-client-cert"];
 
 /// What the policies for a client's requests read. Each level includes the levels before it.

@@ -23,7 +23,7 @@ pub(crate) use headers::RespelledHeaders;
 pub use headers::{assign_request_id, expects_continue, join_cookies, parse_header_name};
 pub(crate) use hops::address as forwarded_address;
 pub use hops::{Cidr, client_address};
-pub(crate) use inspection::PROXY_HEADERS;
+pub(crate) use inspection::{CERTIFICATE_HEADERS, PROXY_HEADERS};
 pub use inspection::{Inspection, UnverifiedProxyHeaders, request_trailers};
 pub use response::{
     grpc_trailers, implicit_response, implicit_response_trailers, interim, response, response_within, trailers,

@@ -4,8 +4,8 @@
 //! peer announces those that it supports in gossip.
 
 macro_rules! features {
-    ($($(#[$doc:meta])* $name:ident = $number:literal;)*) => {
-        $($(#[$doc])* pub const $name: u32 = $number;)*
+    ($($(#[$doc:meta])* $vis:vis $name:ident = $number:literal;)*) => {
+        $($(#[$doc])* $vis const $name: u32 = $number;)*
 
         /// The features of this version.
         pub const SUPPORTED: &[u32] = &[$($name),*];
@@ -14,53 +14,55 @@ macro_rules! features {
 
 features! {
     /// TLS to the pods behind a Service's port.
-    BACKEND_TLS = 16;
+    pub BACKEND_TLS = 16;
     /// Session persistence of a route's rule.
-    SESSION_PERSISTENCE = 17;
+    pub SESSION_PERSISTENCE = 17;
     /// PROXY protocol headers to the pods behind a Service's port.
-    PROXY_PROTOCOL = 18;
+    pub PROXY_PROTOCOL = 18;
     /// TLS, TCP and UDP listeners.
-    LAYER4 = 20;
+    pub LAYER4 = 20;
     /// TLS hosts as resources of their own.
-    TLS_HOSTS = 21;
+    pub TLS_HOSTS = 21;
     /// A Gateway's own PROXY protocol setting.
-    CLIENT_PROXY_PROTOCOL = 22;
+    pub CLIENT_PROXY_PROTOCOL = 22;
     /// The `Client-Cert` headers of a Gateway. A peer that ignored the setting would let clients forge them.
-    CLIENT_CERT = 40;
+    pub CLIENT_CERT = 40;
     /// The traffic settings of the route's Gateway.
-    TRAFFIC_SETTINGS = 50;
+    pub TRAFFIC_SETTINGS = 50;
     /// The restrictions of RoutePolicies, and listener filters.
-    ROUTE_POLICIES = 60;
+    pub ROUTE_POLICIES = 60;
     /// Calls from the proxies of other peers.
-    PEER_CALLS = 61;
+    pub PEER_CALLS = 61;
     /// Admin calls from other peers about the peer's own node.
-    NODE_REPORTS = 62;
+    pub NODE_REPORTS = 62;
     /// Reports of the node's pods before the kubelet has published them.
-    SANDBOXES = 63;
+    pub SANDBOXES = 63;
     /// A RoutePolicy's `externalAuth`, and its [binding access rules](super::AccessRules::are_binding).
-    ACCESS_RULES = 64;
+    pub ACCESS_RULES = 64;
     /// The `trustedHops` of the route's Gateway.
-    TRUSTED_HOPS = 65;
+    pub TRUSTED_HOPS = 65;
     /// Gossip with neighbors only.
-    NEIGHBORS = 66;
+    pub NEIGHBORS = 66;
     /// Requests of enrolled clients leave from the client if a [policy of the pod network](super::ForeignPolicy) applies.
-    FOREIGN_POLICIES = 67;
+    pub FOREIGN_POLICIES = 67;
     /// The [binding settings](crate::resource::PolicySettings::are_binding) of a RoutePolicy.
-    BINDING_SETTINGS = 68;
+    pub BINDING_SETTINGS = 68;
     /// DENY and the other [rules](super::AuthorizationRules) that released AuthorizationPolicies lack.
-    AUTHORIZATION_RULES = 69;
+    pub AUTHORIZATION_RULES = 69;
     /// NetworkPolicies for the traffic of the route's Gateway.
-    NETWORK_IDENTITY = 70;
+    pub NETWORK_IDENTITY = 70;
     /// The `nodeSelector` of the route's Gateway, and generations of sealing keys.
-    NODE_SETS = 71;
+    pub NODE_SETS = 71;
     /// Refusing the certificates of [removed nodes](super::RemovedNode).
-    REMOVED_NODES = 75;
+    pub REMOVED_NODES = 75;
     /// In an AuthorizationPolicy: hosts, client addresses, a DENY for all HTTP listeners, and IngressClasses as targets.
-    EDGE_CONDITIONS = 76;
+    pub EDGE_CONDITIONS = 76;
     /// The revocation lists of the CAs by which the route's listener verifies clients.
-    LISTENER_REVOCATIONS = 77;
+    pub LISTENER_REVOCATIONS = 77;
     /// The [filter](crate::traffic_filter) of a tap that another peer opens.
-    TAP_OUTCOME_FILTER = 78;
+    pub TAP_OUTCOME_FILTER = 78;
+    /// The endpoint pickers of a route's InferencePools.
+    pub(crate) ENDPOINT_PICKERS = 79;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.

@@ -198,7 +198,12 @@ pub struct Key {
 
 impl Key {
     /// Follows a ServiceImport's name in the name of its Service. A real Service cannot have a dot in its name.
-    pub const IMPORT_SUFFIX: &str = ".serviceimport";
+    pub(crate) const IMPORT_SUFFIX: &str = ".serviceimport";
+    /// Follows an InferencePool's name in the name of its Service.
+    pub(crate) const POOL_SUFFIX: &str = ".inferencepool";
+    /// The kinds that are published as a Service and still spelled as themselves, each with its suffix.
+    pub const SERVICE_SUFFIXES: [(&str, &str); 2] =
+        [("ServiceImport", Key::IMPORT_SUFFIX), ("InferencePool", Key::POOL_SUFFIX)];
 
     /// A key from its parts.
     pub fn new(kind: Kind, namespace: &str, name: &str) -> Self {

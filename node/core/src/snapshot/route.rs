@@ -250,12 +250,21 @@ impl BackendTarget {
     /// The target as meshctl spells it: `service/shop/cart:80`.
     pub(crate) fn reference(&self) -> String {
         match self {
-            BackendTarget::Service { service, port } => match service.name.strip_suffix(Key::IMPORT_SUFFIX) {
-                Some(name) => format!("serviceimport/{}/{name}:{port}", service.namespace),
-                None => format!("service/{}/{}:{port}", service.namespace, service.name),
-            },
+            BackendTarget::Service { service, port } => {
+                let declared = |(kind, suffix)| Some((kind, service.name.strip_suffix::<&str>(suffix)?));
+                let found = Key::SERVICE_SUFFIXES.into_iter().find_map(declared);
+                let (kind, name) = found.unwrap_or(("Service", &service.name));
+                format!("{}/{}/{name}:{port}", kind.to_ascii_lowercase(), service.namespace)
+            }
             other => other.short_name(),
         }
+    }
+
+    /// The Service that stands for an InferencePool, if the target is one.
+    #[inline]
+    pub(crate) fn inference_pool(&self) -> Option<&Key> {
+        let BackendTarget::Service { service, .. } = self else { return None };
+        service.name.ends_with(Key::POOL_SUFFIX).then_some(service)
     }
 
     /// The target without its namespace, as the JSON output has it: `cart:80`.

@@ -14,6 +14,7 @@ mod exposed;
 mod gateway;
 mod head_sizes;
 mod host;
+mod inference_pools;
 mod ingress_hosts;
 mod inspection;
 mod key_scope;

@@ -267,6 +267,7 @@ mod tests {
             rules: vec![rule],
             needs: Vec::new(),
             policies: Vec::new(),
+            pickers: Vec::new(),
         }
     }
 

@@ -77,6 +77,7 @@ impl Action {
             && policies.as_deref().is_none_or(AppliedPolicies::are_plain)
             && session.is_none()
             && !broken
+            && backends.iter().all(|backend| backend.target.inference_pool().is_none())
             && plan.as_deref().is_none_or(plain::is_plain_plan)
             && filters.iter().chain(backends.iter().flat_map(|backend| &backend.filters)).all(plain::is_plain_filter)
     }

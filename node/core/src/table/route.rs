@@ -30,6 +30,8 @@ pub(super) struct CompiledRoute {
     other_rules: Box<[Vec<Arc<CompiledRule>>]>,
     /// The policies of the route and of its rules.
     pub(super) policies: Box<[PolicyBinding]>,
+    /// The endpoint pickers of its InferencePools.
+    pickers: Box<[BackendTarget]>,
 }
 
 /// A compiled rule. The common case fits in one allocation, which limits cache misses when there are many routes.
@@ -381,6 +383,7 @@ impl CompiledRoute {
             rules,
             other_rules: Box::default(),
             policies: route.policies.as_slice().into(),
+            pickers: route.pickers.as_slice().into(),
         }))
     }
 
@@ -396,7 +399,7 @@ impl CompiledRoute {
             bound.clear();
         }
         let (attachments, policies) = (self.attachments.clone(), self.policies.clone());
-        Some(CompiledRoute { attachments, rules, other_rules: bound.into(), policies })
+        Some(CompiledRoute { attachments, rules, other_rules: bound.into(), policies, pickers: self.pickers.clone() })
     }
 
     fn rules_of_attachment(&self, index: usize) -> &[Arc<CompiledRule>] {
@@ -426,15 +429,16 @@ impl CompiledRoute {
         })
     }
 
-    /// The targets of all backends, of filters such as mirrors and external authorization, and of the policies of the
-    /// route and its rules.
+    /// The targets of all backends and their pickers, of filters such as mirrors and external authorization, and of the
+    /// policies of the route and its rules.
     pub(super) fn targets(&self) -> impl Iterator<Item = &BackendTarget> {
         let backends = self.rules.iter().flat_map(|rule| &rule.action.backends);
         let applied = self.all_rules().filter_map(|rule| rule.action.policies.as_ref());
         let policies = applied.flat_map(|applied| &applied.sources.policies);
         let policies =
             policies.filter(|it| it.applied.scope >= PolicyScope::Route).flat_map(|it| it.applied.policy.targets());
-        backends.map(|backend| &backend.target).chain(self.filters().filter_map(Filter::target)).chain(policies)
+        let backends = backends.map(|backend| &backend.target).chain(&self.pickers);
+        backends.chain(self.filters().filter_map(Filter::target)).chain(policies)
     }
 
     /// Calls `place` for each host and rule that this route serves on a listener, with the specificity of the route

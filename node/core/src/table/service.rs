@@ -121,6 +121,12 @@ impl Services {
         self.listed(service, port).into_iter().map(|(address, pod)| (address, pod.node.clone())).collect()
     }
 
+    /// The endpoint of a Service's port at an address, ready or not.
+    pub(super) fn listed_endpoint(&self, service: &Key, port: u16, address: SocketAddr) -> Option<Endpoint> {
+        let (_, listed) = self.listed(service, port).into_iter().find(|(own, _)| *own == address)?;
+        self.endpoint(address, listed)
+    }
+
     /// The addresses of the pods that a port lists, ready or not.
     pub(super) fn pod_addresses(&self, service: &Key, port: u16) -> impl Iterator<Item = SocketAddr> {
         self.listed(service, port).into_iter().filter(|(_, it)| it.pod.is_some()).map(|(address, _)| address)

@@ -138,6 +138,14 @@ impl Table {
         }
     }
 
+    /// Whether the gateway vouches for a header of an admitted request: it is an identity header of the rule, of its
+    /// listener's filters or of a rule that protects its pods, or it describes the client's connection.
+    pub fn vouches_for_header(&self, gateway: &Key, matched: &Matched<'_>, name: &str) -> bool {
+        matched.sets_header(name)
+            || self.is_identity_header(gateway, matched, name)
+            || self.is_set_by_producer(gateway, matched, name)
+    }
+
     /// Whether a header is an identity header of a rule or of its listener's filters.
     pub fn is_identity_header(&self, gateway: &Key, matched: &Matched<'_>, name: &str) -> bool {
         let filters = self.route_policies.listener(gateway, matched.listener).into_iter().flat_map(|it| &it.filters);

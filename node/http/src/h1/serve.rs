@@ -273,6 +273,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Inner<S> {
                 Poll::Ready(Ok(_)) => {}
             }
         }
-        if self.ended { Pin::new(deadline).poll(cx) } else { Poll::Pending }
+        match self.ended {
+            true if self.interim.cancels_on_half_close() => Poll::Ready(()),
+            true => Pin::new(deadline).poll(cx),
+            false => Poll::Pending,
+        }
     }
 }

@@ -1,4 +1,5 @@
-//! Interim responses (RFC 9110 15.2) on their way from a pod to the client.
+//! Interim responses (RFC 9110 15.2) on their way from a pod to the client, and what else a request tells its client's
+//! connection before the response.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ pub struct Interim(Arc<Slot>);
 struct Slot {
     waiting: AtomicUsize,
     is_held: AtomicBool,
+    ends_with_input: AtomicBool,
     state: Mutex<State>,
 }
 
@@ -97,6 +99,16 @@ impl Interim {
         self.0.is_held.load(Ordering::Relaxed)
     }
 
+    /// Takes an HTTP/1 client that closes its sending side for gone at once, because its request is costly to serve.
+    pub fn cancel_on_half_close(&self) {
+        self.0.ends_with_input.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Interim::cancel_on_half_close`] applies to the request.
+    pub(crate) fn cancels_on_half_close(&self) -> bool {
+        self.0.ends_with_input.load(Ordering::Relaxed)
+    }
+
     /// Resets the queue for a new request.
     pub fn begin(&self) {
         let mut state = self.lock();
@@ -105,6 +117,7 @@ impl Interim {
         state.continue_source = ContinueSource::BodyReader;
         state.queue.clear();
         self.0.is_held.store(false, Ordering::Relaxed);
+        self.0.ends_with_input.store(false, Ordering::Relaxed);
         self.0.waiting.store(0, Ordering::Relaxed);
     }
 

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshgate_core::resource::{GatewayOptions, Pod, Resource};
+use meshgate_core::resource::{EndpointPicker, GatewayOptions, Pod, Resource};
 use meshgate_core::sleep::SleepState;
 use meshgate_core::snapshot::{ClassDefault, ForeignPolicy, Kind, MovedHosts, RemovedNode};
 use meshgate_proto::snapshot as pb;
@@ -17,6 +17,7 @@ use super::access_rules::{self, AccessMessage, EndpointsMessage, unless_empty};
 use super::authorization_rules::{self, IdentityMessage, RulesMessage};
 use super::exposure::{self, ExposureMessage};
 use super::extended_settings::{self, SettingsMessage};
+use super::filter;
 use super::ingress_behavior::{self, BehaviorMessage};
 use super::node_set::{self, NodeSetMessage};
 use super::service_selector::{self, SelectorMessage};
@@ -76,6 +77,10 @@ struct ExtensionsMessage {
     /// The position in [`SleepState::ALL`].
     #[prost(uint32, optional, tag = "55")]
     sleep: Option<u32>,
+    #[prost(message, optional, tag = "56")]
+    picker: Option<PickerMessage>,
+    #[prost(message, repeated, tag = "57")]
+    pickers: Vec<pb::AuthTarget>,
     #[prost(bool, tag = "14")]
     has_foreign_policy: bool,
     #[prost(bool, tag = "15")]
@@ -98,6 +103,16 @@ struct ExtensionsMessage {
     node_set: Option<NodeSetMessage>,
     #[prost(message, repeated, tag = "34")]
     removed_nodes: Vec<RemovedNodeMessage>,
+}
+
+#[derive(Message)]
+struct PickerMessage {
+    #[prost(message, optional, tag = "1")]
+    target: Option<pb::AuthTarget>,
+    #[prost(bool, tag = "2")]
+    fails_open: bool,
+    #[prost(bool, tag = "3")]
+    is_plain_text: bool,
 }
 
 #[derive(Message)]
@@ -158,13 +173,17 @@ fn encode(resource: &Resource) -> ExtensionsMessage {
             message.node_selector = options.node_selector.as_ref().map(node_set::encode_selector);
             message.network_identity = options.network_identity.map(authorization_rules::encode_identity);
         }
-        Resource::Route(route) => message.ingress = unless_empty(ingress_behavior::encode(&route.ingress)),
+        Resource::Route(route) => {
+            message.ingress = unless_empty(ingress_behavior::encode(&route.ingress));
+            message.pickers = route.pickers.iter().map(filter::encode::target).collect();
+        }
         Resource::Service(service) => {
             message.exposure = service.exposure.as_deref().map(exposure::encode).and_then(unless_empty);
             message.pods = service.selector.as_deref().map(service_selector::encode);
             message.http_ports = service.http_ports.iter().copied().map(u32::from).collect();
             message.endpoint_wait_millis = service.endpoint_wait.map(|wait| wait.as_millis() as u64);
             message.sleep = SleepState::ALL.iter().position(|it| Some(*it) == service.sleep).map(|at| at as u32);
+            message.picker = service.picker.as_deref().map(encode_picker);
             message.alpn_protocols =
                 service.alpn_protocols.iter().map(|(port, id)| (u32::from(*port), id.clone())).collect();
         }
@@ -213,7 +232,10 @@ pub(super) fn read(kind: Kind, value: &[u8], resource: &mut Resource) -> Decoded
     let Some(message) = envelope.extensions else { return Ok(()) };
     match resource {
         Resource::Gateway(gateway) => decode_options(message, &mut gateway.options)?,
-        Resource::Route(route) => route.ingress = ingress_behavior::decode(message.ingress.unwrap_or_default()),
+        Resource::Route(route) => {
+            route.ingress = ingress_behavior::decode(message.ingress.unwrap_or_default());
+            route.pickers = all(message.pickers, filter::decode::target)?;
+        }
         Resource::Service(service) => {
             let service = Arc::make_mut(service);
             service.exposure = message.exposure.map(exposure::decode).transpose()?.map(Box::new);
@@ -221,6 +243,7 @@ pub(super) fn read(kind: Kind, value: &[u8], resource: &mut Resource) -> Decoded
             service.http_ports = message.http_ports.into_iter().filter_map(|port| port.try_into().ok()).collect();
             service.endpoint_wait = message.endpoint_wait_millis.map(Duration::from_millis);
             service.sleep = message.sleep.and_then(|at| SleepState::ALL.get(at as usize)).copied();
+            service.picker = message.picker.map(decode_picker).transpose()?.map(Box::new);
             let protocols = message.alpn_protocols.into_iter();
             service.alpn_protocols = protocols.filter_map(|(port, id)| Some((u16::try_from(port).ok()?, id))).collect();
         }
@@ -276,6 +299,17 @@ fn decode_options(message: ExtensionsMessage, options: &mut GatewayOptions) -> D
     options.node_selector = message.node_selector.map(node_set::decode_selector).transpose()?;
     options.network_identity = message.network_identity.map(authorization_rules::decode_identity);
     Ok(())
+}
+
+fn encode_picker(picker: &EndpointPicker) -> PickerMessage {
+    let target = Some(filter::encode::target(&picker.target));
+    PickerMessage { target, fails_open: picker.fails_open, is_plain_text: picker.is_plain_text }
+}
+
+fn decode_picker(message: PickerMessage) -> Decoded<EndpointPicker> {
+    let mut picker = EndpointPicker::new(filter::decode::target(message.target.unwrap_or_default())?);
+    (picker.fails_open, picker.is_plain_text) = (message.fails_open, message.is_plain_text);
+    Ok(picker)
 }
 
 fn decode_pod(message: ExtensionsMessage, pod: &mut Pod) -> Decoded<()> {

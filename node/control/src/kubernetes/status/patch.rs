@@ -80,7 +80,8 @@ fn shape(kind: ObjectKind) -> Option<StatusLayout> {
         | ObjectKind::GrpcRoute
         | ObjectKind::TlsRoute
         | ObjectKind::TcpRoute
-        | ObjectKind::UdpRoute => Some(StatusLayout::Route),
+        | ObjectKind::UdpRoute
+        | ObjectKind::InferencePool => Some(StatusLayout::Route),
         ObjectKind::ReferenceGrant
         | ObjectKind::IngressClass
         | ObjectKind::Service

@@ -60,7 +60,7 @@ codes! {
     /// A certificate's Secret is in another namespace and no ReferenceGrant allows its use. Create a ReferenceGrant in
     /// the Secret's namespace, or move the Secret.
     pub CERTIFICATE_NOT_PERMITTED = "MG0105", Error;
-    /// A backend's Service, XBackend or ServiceImport does not exist. Create it or correct the name.
+    /// A backend's Service, XBackend, ServiceImport or InferencePool does not exist. Create it or correct the name.
     pub BACKEND_NOT_FOUND = "MG0106", Error;
     /// A backend reference has no port, or names a port that the Service does not have. Use one of the ports that the
     /// message lists.
@@ -69,7 +69,7 @@ codes! {
     /// Service's namespace. The backends of an Ingress must be in its own namespace.
     pub BACKEND_NOT_PERMITTED = "MG0108", Error;
     /// A backend reference names an unsupported kind. Refer to a Service. Except in an Ingress, a ServiceImport works
-    /// too, and so does an XBackend except in a UDPRoute.
+    /// too, and so does an XBackend except in a UDPRoute. The rule of an HTTPRoute can also name an InferencePool.
     pub BACKEND_KIND = "MG0109", Error;
     /// A backend is a Service of type ExternalName, and its class does not allow that, or it names an invalid host or a
     /// refused address. Set `spec.externalBackends` in the GatewayParameters of the class, or use a Service with
@@ -82,6 +82,9 @@ codes! {
     /// Check that a cluster exports the Service. If your multi-cluster controller writes no slices, set
     /// `spec.externalBackends.enabled` in the GatewayParameters of the class.
     pub(crate) IMPORT_WITHOUT_SLICES = "MG0112", Warning;
+    /// The `endpointPickerRef` of an InferencePool does not name a port of an existing Service.
+    /// With `FailClose`, requests for the pool get 503. Create the picker's Service, or correct the reference.
+    pub(crate) PICKER_UNRESOLVED = "MG0113", Error;
     /// A listener's protocol is not supported, or an HTTPS listener has `tls.mode: Passthrough`. Use HTTP, HTTPS, TLS,
     /// TCP or UDP. For passthrough, use TLS.
     pub PROTOCOL_UNSUPPORTED = "MG0201", Error;

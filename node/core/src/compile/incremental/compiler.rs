@@ -170,6 +170,7 @@ impl Compiler {
         }
         self.store(changes, &mut dirty);
         self.note_key_problems(&mut dirty);
+        let backends = dirty.backends.clone();
         dirty.follow_backends(&self.world.objects);
         // The first full compilation also publishes the sealing key.
         let shared = [&dirty.gateways, &dirty.policies, &dirty.policies_and_backends];
@@ -205,7 +206,7 @@ impl Compiler {
             }
             self.count_routes();
         }
-        self.report_network_policies(last.iter().chain(&alone), dirty.all, &delta);
+        self.report_network_policies(last.iter().chain(&alone).chain(&backends), dirty.all, &delta);
         self.compile_mesh(last, &mut delta);
         let news = self.reports.take_changes();
         Compilation {

@@ -29,6 +29,9 @@ use crate::snapshot::{Key, Kind};
 pub(crate) const OF_GATEWAYS: [ObjectKind; 4] =
     [ObjectKind::GatewayClass, ObjectKind::Gateway, ObjectKind::ListenerSet, ObjectKind::Mesh];
 
+/// The kinds of backends whose status lists the Gateways that use them.
+pub(super) const WITH_ANCESTORS: [ObjectKind; 2] = [ObjectKind::XBackend, ObjectKind::InferencePool];
+
 /// The objects that must be recompiled.
 #[derive(Debug, Default)]
 pub(crate) struct Dirty {
@@ -46,7 +49,7 @@ pub(crate) struct Dirty {
     pub(crate) policies_and_backends: BTreeSet<ObjectRef>,
     /// Whether all objects of these kinds must be compiled again, because the classes that serve them may have changed.
     pub(crate) all_policies_and_backends: bool,
-    /// XBackends whose referrers must be compiled again. See [`Dirty::follow_backends`].
+    /// XBackends and InferencePools whose referrers must be compiled again. See [`Dirty::follow_backends`].
     pub(crate) backends: BTreeSet<ObjectRef>,
     /// The namespaces in which the RoutePolicies of an Ingress may have changed.
     pub(crate) ingress_policies: BTreeSet<Arc<str>>,
@@ -201,7 +204,7 @@ impl Dirty {
                 self.gateways.insert(object.clone());
             } else if object.kind == ObjectKind::BackendTlsPolicy {
                 self.policies.insert(object.clone());
-            } else if object.kind == ObjectKind::XBackend {
+            } else if WITH_ANCESTORS.contains(&object.kind) {
                 self.backends.insert(object.clone());
             } else if policies::KINDS.contains(&object.kind) {
                 self.policies_and_backends.insert(object.clone());
@@ -275,7 +278,7 @@ pub(crate) fn is_unit(object: &ObjectRef) -> bool {
 /// Returns whether the object resolves references to backends.
 pub(crate) fn uses_backends(object: &ObjectRef) -> bool {
     let others = [ObjectKind::Gateway, ObjectKind::ListenerSet, ObjectKind::RoutePolicy, ObjectKind::TelemetryPolicy];
-    is_unit(object) || others.contains(&object.kind)
+    is_unit(object) || others.contains(&object.kind) || object.kind == ObjectKind::InferencePool
 }
 
 /// Returns the entries of a ReferenceGrant for the namespace of `from`, and the targets that they may use.

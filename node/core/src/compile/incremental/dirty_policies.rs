@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use super::dirty::{Dirty, is_unit, past_aliases};
+use super::dirty::{Dirty, WITH_ANCESTORS, is_unit, past_aliases};
 use crate::compile::objects::store::Objects;
 use crate::compile::policy::authorization;
 use crate::compile::policy::xbackend;
@@ -24,10 +24,10 @@ impl Dirty {
         let new = objects.named(name);
         let versions = || old.into_iter().chain(new);
         if matches!(name.kind, ObjectKind::RoutePolicy | ObjectKind::TelemetryPolicy) {
-            self.policies_and_backends.extend(old.into_iter().flat_map(xbackends_of));
+            self.policies_and_backends.extend(old.into_iter().flat_map(backends_with_ancestors));
         }
         self.all_policies_and_backends |= OF_CLASSES.contains(&name.kind);
-        let backends = || objects.in_namespace(ObjectKind::XBackend, &name.namespace);
+        let backends = || WITH_ANCESTORS.into_iter().flat_map(|kind| objects.in_namespace(kind, &name.namespace));
         match name.kind {
             ObjectKind::Pod => {
                 let selects = |backend: &&Object| match &backend.spec {
@@ -35,14 +35,15 @@ impl Dirty {
                         XBackendDestination::Pods(labels) => versions().any(|pod| xbackend::selects(labels, &pod.meta)),
                         XBackendDestination::Hostname(_) => false,
                     },
+                    Spec::InferencePool(pool) => versions().any(|pod| xbackend::selects(&pool.labels, &pod.meta)),
                     _ => false,
                 };
                 self.policies_and_backends
                     .extend(backends().filter(selects).map(|backend| backend.meta.object.clone()));
             }
             ObjectKind::ReferenceGrant => {
-                // Only permitted referrers count as the ancestors of an XBackend.
-                let rejected = objects.rejections.keys().filter(|name| name.kind == ObjectKind::XBackend);
+                // Only permitted referrers count as the ancestors of a backend.
+                let rejected = objects.rejections.keys().filter(|name| WITH_ANCESTORS.contains(&name.kind));
                 self.policies_and_backends
                     .extend(backends().map(|backend| &backend.meta.object).chain(rejected).cloned());
             }
@@ -104,7 +105,7 @@ impl Dirty {
         }
     }
 
-    /// Marks the policies and XBackends that a route or Ingress is an ancestor of.
+    /// Marks the policies and backends that a route or Ingress is an ancestor of.
     fn route(&mut self, objects: &Objects, name: &ObjectRef, old: Option<&Object>) {
         let mut targeting = objects.policy_links.of(name).peekable();
         if name.kind == ObjectKind::Ingress && targeting.peek().is_some() {
@@ -113,7 +114,7 @@ impl Dirty {
         self.policies_and_backends.extend(targeting.cloned());
         let [before, now] = [old, objects.named(name)].map(|route| {
             let route = route?;
-            let named: Vec<ObjectRef> = xbackends_of(route).chain(route.policy_links()).collect();
+            let named: Vec<ObjectRef> = backends_with_ancestors(route).chain(route.policy_links()).collect();
             Some((&route.spec.as_route()?.parents, named))
         });
         // Thousands of routes may name one policy, and most edits change nothing for it.
@@ -137,7 +138,7 @@ impl Dirty {
         }
     }
 
-    /// Marks the objects that refer to the dirty XBackends.
+    /// Marks the objects that refer to the dirty XBackends and InferencePools.
     pub(crate) fn follow_backends(&mut self, objects: &Objects) {
         for backend in std::mem::take(&mut self.backends) {
             self.mark(objects.referrers.of(&backend));
@@ -146,7 +147,7 @@ impl Dirty {
     }
 }
 
-/// The XBackends that an object refers to. Its Gateways are among their ancestors.
-pub(super) fn xbackends_of(object: &Object) -> impl Iterator<Item = ObjectRef> + use<> {
-    object.refers_to().into_iter().filter(|to| to.kind == ObjectKind::XBackend)
+/// The XBackends and InferencePools that an object refers to. Its Gateways are among their ancestors.
+pub(super) fn backends_with_ancestors(object: &Object) -> impl Iterator<Item = ObjectRef> + use<> {
+    object.refers_to().into_iter().filter(|to| WITH_ANCESTORS.contains(&to.kind))
 }

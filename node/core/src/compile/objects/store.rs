@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::referrers::Referrers;
 use crate::intent::{BackendTlsPolicy, Certificate, IngressClass, ListenerSet, Passwords, ReferenceGrant, XBackend};
 use crate::object::{
-    Gateway, Ingress, Meta, Object, ObjectKind, ObjectLabels, ObjectRef, ObjectRejection, Service, Spec,
+    Gateway, InferencePool, Ingress, Meta, Object, ObjectKind, ObjectLabels, ObjectRef, ObjectRejection, Service, Spec,
 };
 
 type ByName<T> = BTreeMap<Arc<str>, T>;
@@ -137,6 +137,14 @@ impl Objects {
     pub(crate) fn service(&self, namespace: &str, name: &str) -> Option<(&Meta, &Service)> {
         match self.get(ObjectKind::Service, namespace, name) {
             Some(Object { meta, spec: Spec::Service(service) }) => Some((meta, service)),
+            _ => None,
+        }
+    }
+
+    /// An InferencePool.
+    pub(crate) fn inference_pool(&self, name: &ObjectRef) -> Option<&InferencePool> {
+        match &self.named(name)?.spec {
+            Spec::InferencePool(pool) => Some(pool),
             _ => None,
         }
     }

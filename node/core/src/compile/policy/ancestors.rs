@@ -69,7 +69,7 @@ pub(crate) fn services(route: &Route) -> impl Iterator<Item = &Key> {
         let filters = rule.backends.iter().flat_map(|backend: &Backend| &backend.filters).chain(&rule.filters);
         filters.filter_map(Filter::target).chain(rule.backends.iter().map(|backend| &backend.target))
     });
-    targets.filter_map(|target| match target {
+    targets.chain(&route.pickers).filter_map(|target| match target {
         BackendTarget::Service { service, .. } => Some(service),
         BackendTarget::External(target) => target.service.as_ref(),
         BackendTarget::Invalid { .. } => None,

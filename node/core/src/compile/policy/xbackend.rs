@@ -111,13 +111,23 @@ pub(crate) fn selects(labels: &BTreeMap<String, String>, pod: &Meta) -> bool {
     labels.iter().all(|(name, value)| pod.labels.get(name) == Some(value))
 }
 
-/// The running pods with some labels in an XBackend's namespace. Each has its primary address.
+/// The endpoints of an XBackend that selects pods.
 pub(crate) fn endpoints(
     objects: &Objects,
     backend: &ObjectRef,
     labels: &BTreeMap<String, String>,
     port: u16,
 ) -> EndpointSlice {
+    let endpoints = selected_endpoints(objects, &backend.namespace, labels);
+    EndpointSlice { service: service_key(backend), ports: vec![(String::new(), port)], udp: Vec::new(), endpoints }
+}
+
+/// The running pods with some labels in a namespace. Each has its primary address.
+pub(crate) fn selected_endpoints(
+    objects: &Objects,
+    namespace: &str,
+    labels: &BTreeMap<String, String>,
+) -> Vec<Endpoint> {
     let endpoint = |object: &Object| match &object.spec {
         Spec::Pod(pod) if !pod.ended && selects(labels, &object.meta) => Some(Endpoint {
             address: *pod.addresses.first()?,
@@ -133,8 +143,7 @@ pub(crate) fn endpoints(
         }),
         _ => None,
     };
-    let endpoints = objects.in_namespace(ObjectKind::Pod, &backend.namespace).filter_map(endpoint).collect();
-    EndpointSlice { service: service_key(backend), ports: vec![(String::new(), port)], udp: Vec::new(), endpoints }
+    objects.in_namespace(ObjectKind::Pod, namespace).filter_map(endpoint).collect()
 }
 
 /// The XBackendTrafficPolicy that applies to a Service or XBackend.

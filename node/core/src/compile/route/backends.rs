@@ -75,15 +75,8 @@ pub(crate) fn resolve_external(
     }
     // Check permission first, so that findings reveal nothing about the other namespace.
     let is_reachable = style == ReferenceStyle::Mesh && kind == ObjectKind::Service;
-    if !is_reachable && !permitted(&world.objects, from, (kind, namespace, name)) {
-        let message = format!(
-            "{} {namespace}/{name} is in another namespace; a ReferenceGrant in {namespace} must allow \
-             the kind {} of {} to use it",
-            kind.name(),
-            from.0.name(),
-            from.1
-        );
-        return Err(fail(codes::BACKEND_NOT_PERMITTED, fields.namespace, "RefNotPermitted", message));
+    if !is_reachable {
+        check_grant(world, from, (kind, namespace, name), fields.namespace)?;
     }
     if kind == ObjectKind::XBackend {
         let name = ObjectRef::new(kind, namespace, name);
@@ -111,6 +104,26 @@ pub(crate) fn resolve_external(
         check_app_protocol(world, from.0, (&key, port), &fields)?;
     }
     Ok(BackendTarget::Service { service: key, port: port.port })
+}
+
+/// Checks that a backend is in the namespace of the referring object, or that a ReferenceGrant allows its use.
+pub(super) fn check_grant(
+    world: &World,
+    from: (ObjectKind, &str),
+    (kind, namespace, name): (ObjectKind, &str, &str),
+    field: &'static str,
+) -> Result<(), BackendError> {
+    if permitted(&world.objects, from, (kind, namespace, name)) {
+        return Ok(());
+    }
+    let message = format!(
+        "{} {namespace}/{name} is in another namespace; a ReferenceGrant in {namespace} must allow the kind {} of {} \
+         to use it",
+        kind.name(),
+        from.0.name(),
+        from.1
+    );
+    Err(BackendError { code: codes::BACKEND_NOT_PERMITTED, field, reason: "RefNotPermitted", message })
 }
 
 /// Checks that the `appProtocol` of a port suits the kind of the referring object.

@@ -4,6 +4,7 @@ pub(crate) mod backends;
 mod external_names;
 pub(crate) mod frontends;
 pub(crate) mod implicit;
+pub(crate) mod inference_pools;
 pub(crate) mod mesh;
 pub(crate) mod parents;
 pub(crate) mod policies;

@@ -86,10 +86,11 @@ pub(crate) fn compile(
         unresolved,
         broken,
         policies: RoutePolicies::of(world, &meta.object),
+        pickers: Vec::new(),
         listeners_respond: parents.responding > 0 && parents.responding == parents.places.len(),
     };
     let rules: Vec<Rule> = route.rules.iter().enumerate().map(|(index, rule)| body.rule(index, rule)).collect();
-    let RuleCompiler { unresolved, broken, policies, .. } = body;
+    let RuleCompiler { unresolved, broken, policies, pickers, .. } = body;
     let closed = unit.policy_problems(&meta.object, &parents.effects, &policies.effect);
 
     let sessions = rules.iter().any(|rule| rule.session.is_some());
@@ -102,6 +103,7 @@ pub(crate) fn compile(
     let needs = needs.chain(restricted.then_some(feature::ROUTE_POLICIES));
     let checks_revocation = parents.effects.iter().any(|effect| effect.checks_revocation);
     let needs = needs.chain(checks_revocation.then_some(feature::LISTENER_REVOCATIONS));
+    let needs = needs.chain((!pickers.is_empty()).then_some(feature::ENDPOINT_PICKERS));
     let needs = needs.chain(counts_hops.then_some(feature::TRUSTED_HOPS)).collect();
     let is_stand_in = route.is_stand_in;
     let is_served = !is_stand_in || policies.effect.restricts || !broken.is_empty();
@@ -113,6 +115,7 @@ pub(crate) fn compile(
         rules,
         needs,
         policies: policies.bindings,
+        pickers,
         ..Route::default()
     }));
     if !is_stand_in && !all_broken(&broken, route.rules.len()) {

@@ -1,6 +1,7 @@
 //! Compiles the rules of a Gateway API route: their matches, filters and backends.
 
-use super::backends::{self, ReferenceStyle};
+use super::backends::{self, BackendError, ReferenceStyle};
+use super::inference_pools;
 use super::policies::bindings::RoutePolicies;
 use super::routes::{RouteOutput, RouteProblem, key};
 use super::service_imports::missing_slices;
@@ -33,6 +34,8 @@ pub(super) struct RuleCompiler<'a> {
     pub(super) unresolved: RouteProblem,
     pub(super) broken: Vec<usize>,
     pub(super) policies: RoutePolicies,
+    /// The endpoint pickers of its InferencePools.
+    pub(super) pickers: Vec<BackendTarget>,
     /// Whether all of the route's listeners have a direct response.
     pub(super) listeners_respond: bool,
 }
@@ -144,7 +147,10 @@ impl RuleCompiler<'_> {
         let (mut resolved, mut is_closed) = (Vec::with_capacity(rule.backends.len()), false);
         for (number, reference) in rule.backends.iter().enumerate() {
             let at = format!("spec.rules[{index}].backendRefs[{number}]");
-            let target = self.target(&at, reference, self.style);
+            let target = match inference_pools::is_named_by(reference) {
+                true => self.pool(&at, reference),
+                false => self.target(&at, reference, self.style),
+            };
             let (filters, closes) = self.filters(&at, &reference.filters);
             // A policy cannot be bound to one backend.
             is_closed |= closes || reference.filters.iter().any(|filter| filter.policy().is_some());
@@ -197,12 +203,26 @@ impl RuleCompiler<'_> {
         if let Some(message) = resolved.as_ref().ok().and_then(|it| missing_slices(&self.world.objects, it)) {
             self.unit.findings.push(codes::IMPORT_WITHOUT_SLICES.at(&self.meta.object, format!("{at}.name"), message));
         }
-        resolved.unwrap_or_else(|problem| {
-            let field = format!("{at}{}", problem.field);
-            self.unit.findings.push(problem.code.at(&self.meta.object, field, problem.message.clone()));
-            self.unresolved.get_or_insert((problem.reason, problem.message));
-            BackendTarget::Invalid { reason: problem.reason.to_owned() }
-        })
+        resolved.unwrap_or_else(|problem| self.invalid(at, problem))
+    }
+
+    fn pool(&mut self, at: &str, reference: &BackendRef) -> BackendTarget {
+        match inference_pools::resolve(self.world, &self.meta.object, reference) {
+            Ok((target, picker)) => {
+                let picker = picker.filter(|picker| !self.pickers.contains(picker));
+                self.pickers.extend(picker);
+                target
+            }
+            Err(problem) => self.invalid(at, problem),
+        }
+    }
+
+    /// Reports a reference that does not resolve.
+    fn invalid(&mut self, at: &str, problem: BackendError) -> BackendTarget {
+        let field = format!("{at}{}", problem.field);
+        self.unit.findings.push(problem.code.at(&self.meta.object, field, problem.message.clone()));
+        self.unresolved.get_or_insert((problem.reason, problem.message));
+        BackendTarget::Invalid { reason: problem.reason.to_owned() }
     }
 }
 

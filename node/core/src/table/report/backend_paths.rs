@@ -102,7 +102,7 @@ impl Table {
     }
 
     fn route_path(&self, placement: &Placement<'_>, (service, port): (&Key, u16), own_port: u16) -> BackendPath {
-        let line = line(placement.gateway, placement.listener, &placement.host, placement.candidate);
+        let line = line(self, placement.gateway, placement.listener, &placement.host, placement.candidate);
         let host = if placement.gateway.kind == Kind::Frontend { String::new() } else { line.host.to_string() };
         let mut restrictions = self.restrictions_at(placement);
         restrictions.extend(self.restriction_by_pods(placement.gateway, service, port).map(str::to_owned));

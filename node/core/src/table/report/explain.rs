@@ -324,7 +324,7 @@ impl Table {
         }
         let (entry, _) = self.select_listener(gateway, port, &received.canonical.host)?;
         let head = received.head(sent, entry);
-        let tried = tried(gateway, entry, &head);
+        let tried = tried(self, gateway, entry, &head);
         let selected = match self.select_rule(gateway, port, sent, received, &head) {
             Ok(selected) => selected,
             Err(reply) if reply.status == StatusCode::NOT_FOUND => {
@@ -409,7 +409,8 @@ impl Table {
     ) -> Option<RouteExplanation<'t>> {
         let (entry, found) = self.passthrough(gateway, port, &sent.server)?;
         let matched = Matched::new(&entry.listener.name, found);
-        let tried = vec![(line(gateway, entry, &HostPattern::Exact(sent.server.clone()), found), MatchOutcome::Taken)];
+        let tried =
+            vec![(line(self, gateway, entry, &HostPattern::Exact(sent.server.clone()), found), MatchOutcome::Taken)];
         let is_closed = matched.action.policies.as_ref().is_some_and(|policies| policies.broken);
         let is_denied =
             is_closed || sent.sender.address.is_some_and(|client| !matched.action.admits_connection(client));
@@ -436,7 +437,12 @@ impl Table {
 }
 
 /// Evaluates all matches of the request's host.
-fn tried<'t>(gateway: &Key, entry: &'t ListenerEntry, head: &RequestHead<'_>) -> Vec<(RouteLine, MatchOutcome<'t>)> {
+fn tried<'t>(
+    table: &Table,
+    gateway: &Key,
+    entry: &'t ListenerEntry,
+    head: &RequestHead<'_>,
+) -> Vec<(RouteLine, MatchOutcome<'t>)> {
     let host = HostPattern::Exact(head.host.to_owned());
     let (mut tried, mut taken) = (Vec::new(), false);
     let covering = entry.hosts.sorted().into_iter().filter(|(pattern, _)| pattern.covers(&host));
@@ -448,7 +454,7 @@ fn tried<'t>(gateway: &Key, entry: &'t ListenerEntry, head: &RequestHead<'_>) ->
                 None if std::mem::replace(&mut taken, true) => MatchOutcome::Later,
                 None => MatchOutcome::Taken,
             };
-            tried.push((line(gateway, entry, &pattern, candidate), verdict));
+            tried.push((line(table, gateway, entry, &pattern, candidate), verdict));
         }
     }
     tried

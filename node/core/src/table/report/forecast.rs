@@ -150,6 +150,17 @@ impl RoutedRequest<'_> {
         self.record("pod", self.table.authorize(&flow, None).of_request(sent))
     }
 
+    /// Whether an endpoint picker has an endpoint at which policies admit the call.
+    fn reaches_picker(&self, picker: &BackendTarget) -> bool {
+        let BackendTarget::Service { service, port } = picker else { return false };
+        let headers = HeaderMap::new();
+        self.table.service(service, *port).into_iter().flat_map(|port| &port.endpoints).any(|endpoint| {
+            let call = InspectedRequest::new("POST", crate::picker::PROCESS, Some(&headers));
+            !self.table.has_policies(self.is_captured())
+                || self.record("picker", self.table.authorize(&self.flow_to(endpoint), None).of_request(call)).is_ok()
+        })
+    }
+
     /// Notes which policy has made a decision, and returns that decision.
     pub(super) fn record(&self, scope: &'static str, ruling: &Ruling) -> Result<(), Denial> {
         let effect = match ruling.denial {
@@ -413,6 +424,13 @@ impl<'a> Prediction<'a> {
             && keys.iter().all(|key| request.table.trust_bundle(key).is_none())
         {
             return Err(local_reply::BACKEND_UNTRUSTED);
+        }
+        if let Some(picker) = request.table.endpoint_picker(&backend.target).filter(|it| !it.fails_open) {
+            if !request.reaches_picker(&picker.target) {
+                return Err(local_reply::PICKER_UNAVAILABLE);
+            }
+            let condition = format!("if the endpoint picker {} fails", picker.target.reference());
+            self.may_get(local_reply::PICKER_UNAVAILABLE, condition);
         }
         if port.endpoints.is_empty() {
             let end = request.table.end_of_wait(request.matched.action, backend);

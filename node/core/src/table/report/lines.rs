@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
+use crate::resource::failure_mode;
 use crate::snapshot::{Backend, BackendTarget, Filter, HostPattern, Key, Kind, PathMatch, StringMatch, Timeouts};
 use crate::table::gateway::ListenerEntry;
 use crate::table::moved_hosts::is_challenge;
@@ -22,7 +23,7 @@ impl Table {
                 for (host, paths) in entry.hosts.sorted() {
                     let successor = self.successor(key, entry.listener.port, &host.to_string());
                     for candidate in paths.sorted() {
-                        let mut line = line(key, entry, &host, candidate);
+                        let mut line = line(self, key, entry, &host, candidate);
                         if let Some(to) = successor.as_ref().filter(|_| !is_challenge(&candidate.compiled().path)) {
                             mark_moved(&mut line, &to.gateway);
                         }
@@ -42,7 +43,13 @@ impl Table {
 }
 
 /// One match of a host on a listener.
-pub(super) fn line(gateway: &Key, entry: &ListenerEntry, host: &HostPattern, candidate: &Candidate) -> RouteLine {
+pub(super) fn line(
+    table: &Table,
+    gateway: &Key,
+    entry: &ListenerEntry,
+    host: &HostPattern,
+    candidate: &Candidate,
+) -> RouteLine {
     let rule = &candidate.rule;
     RouteLine {
         gateway: gateway.clone(),
@@ -56,9 +63,9 @@ pub(super) fn line(gateway: &Key, entry: &ListenerEntry, host: &HostPattern, can
         rule: rule.number,
         rule_name: rule.name.as_deref().map(str::to_owned),
         backends: backends(&rule.action, BackendTarget::short_name),
-        policies: policies(rule, BackendTarget::short_name),
+        policies: policies(table, rule, BackendTarget::short_name),
         qualified_backends: backends(&rule.action, BackendTarget::reference),
-        qualified_policies: policies(rule, BackendTarget::reference),
+        qualified_policies: policies(table, rule, BackendTarget::reference),
         generation: rule.generation,
     }
 }
@@ -121,7 +128,7 @@ fn backends(action: &crate::table::Action, name: fn(&BackendTarget) -> String) -
     backends.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-fn policies(rule: &CompiledRule, name: fn(&BackendTarget) -> String) -> String {
+fn policies(table: &Table, rule: &CompiledRule, name: fn(&BackendTarget) -> String) -> String {
     let action = &rule.action;
     let mut parts: Vec<String> = action.all_filters().map(|filter| filter.summary(name)).collect();
     parts.extend((rule.route.kind == Kind::IMPLICIT_ROUTE).then(|| "implicit route".to_owned()));
@@ -131,6 +138,8 @@ fn policies(rule: &CompiledRule, name: fn(&BackendTarget) -> String) -> String {
     if action.backends.iter().any(|backend| !backend.filters.is_empty()) {
         parts.push("filters by backend".to_owned());
     }
+    let pickers = action.backends.iter().filter_map(|backend| table.endpoint_picker(&backend.target));
+    parts.extend(pickers.map(|it| format!("picker {} {}", name(&it.target), failure_mode(it.fails_open))));
     let Timeouts { request, backend_request, idle, send } = action.timeouts();
     let timeouts = [("timeout", request), ("try", backend_request), ("idle", idle), ("send", send)];
     for (name, timeout) in timeouts {

@@ -31,8 +31,8 @@ use crate::proxy::reason::{OK, REVOKED};
 use crate::proxy::telemetry::metrics::ClientLimit;
 use crate::proxy::transport::fault::Fault;
 use crate::proxy::transport::sanitize_trailers;
-pub(crate) use source::Coder;
 pub use source::{BodySource, RecodedBody};
+pub(crate) use source::{Coder, CutShort};
 
 /// A response body. It is kept small because it is moved many times along with the response head.
 pub struct ResponseBody {
@@ -302,7 +302,7 @@ impl ResponseBody {
             None if fault == Fault::InvalidResponse => None,
             None => self.end_grpc_call(grpc_code(StatusCode::BAD_GATEWAY), "the connection to the backend was lost"),
         };
-        self.abort(fault.reply().reason);
+        self.abort(error.downcast_ref().map_or(fault.reply().reason, |CutShort(reason)| *reason));
         trailers.ok_or(error)
     }
 

@@ -9,7 +9,7 @@ mod head;
 mod plain_http;
 mod standard;
 mod variables;
-mod verdict;
+pub(super) mod verdict;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

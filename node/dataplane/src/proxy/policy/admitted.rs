@@ -8,6 +8,7 @@ use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::{Filter, Key};
 use meshgate_core::table::{AdmittedTraffic, Denial, Matched, Table};
 
+use super::gateway::OriginalTarget;
 use crate::proxy::origin::is_captured;
 use crate::proxy::state::authentication::{Identity, VerifiedCredential};
 use crate::proxy::state::client_certificate::VerifiedCertificate;
@@ -80,6 +81,30 @@ impl RequestOrigin<'_> {
         } else {
             Err(Denial::Authorization)
         }
+    }
+
+    /// Whether the restrictions of a `newer` table refuse a request that has waited since `table` admitted it. The policies
+    /// of its pod are left to the attempt.
+    pub(crate) fn is_refused_since(
+        self,
+        context: &ProxyContext,
+        (table, newer): (&Table, &View),
+        admitted: Admitted<'_>,
+        parts: &request::Parts,
+    ) -> bool {
+        if Arc::ptr_eq(table.judges_by(), newer.table.judges_by()) {
+            return false;
+        }
+        let is_denied_by_gateway = !is_captured(self.gateway) && {
+            let enters = newer.table.authorize_client(self.gateway, self.port(), self.client_address(parts));
+            let target = OriginalTarget::from(admitted.canonical);
+            target.ruling(&enters, &parts.method, parts.extensions.get(), Some(&parts.headers)).result().is_err()
+        };
+        let passed = self.passed_rules(table, Some(admitted), parts);
+        let revocations = &context.policies.authentication.revocations;
+        is_denied_by_gateway
+            || passed.are_outdated(context, newer, None)
+            || passed.certificate.is_some_and(|it| !it.is_trusted(&newer.table, revocations))
     }
 
     /// Records the rules for later checks.

@@ -132,6 +132,28 @@ impl ConnectionInfo {
         Some(self.decide(table, parts, canonical, checkpoint))
     }
 
+    /// Whether the Gateway's policies would still admit a request if its client had sent the `changed` headers, as far as those
+    /// differ from the request's present ones.
+    pub(crate) fn gateway_admits_changes(
+        &self,
+        table: &Table,
+        parts: &request::Parts,
+        canonical: &Canonical,
+        changed: &HeaderMap,
+    ) -> bool {
+        let Some(saved) = parts.extensions.get::<SavedHeaders>().filter(|_| !is_captured(&self.gateway)) else {
+            return true;
+        };
+        let is_changed = |name: &HeaderName| parts.headers.get_all(name) != changed.get_all(name);
+        let kept = saved.get().iter().filter(|(name, _)| !is_changed(name));
+        let all = kept.chain(changed.iter().filter(|(name, _)| is_changed(name)));
+        let headers = HeaderMap::from_iter(all.map(|(name, value)| (name.clone(), value.clone())));
+        let target = OriginalTarget::from(canonical);
+        self.with_permission(table, parts, false, |it| {
+            target.ruling(it, &parts.method, None, Some(&headers)).result().is_ok()
+        })
+    }
+
     fn decide(
         &self,
         table: &Table,

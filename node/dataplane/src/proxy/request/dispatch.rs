@@ -7,7 +7,7 @@ use meshgate_core::table::{AdmittedTraffic, ServicePort};
 use meshgate_http::relay::Interim;
 use meshgate_http::replay::Replay;
 
-use super::{buffering, standby};
+use super::{buffering, picker, standby};
 use crate::proxy::exchange::client_body::ClientBody;
 use crate::proxy::exchange::reply::send_local_reply;
 use crate::proxy::exchange::response_body::ResponseBody;
@@ -25,6 +25,7 @@ use crate::proxy::upstream::destination::{Destination, UNVERIFIED, upstream_tls}
 use crate::proxy::upstream::failure::Failure;
 use crate::proxy::upstream::first_attempt::FirstAttempt;
 use crate::proxy::upstream::forward::{Forward, Forwarded, Round, Unserved, forward, forward_late};
+use crate::proxy::upstream::picker::PickerCall;
 use crate::proxy::upstream::retry::RetryPolicy;
 
 /// Chooses a backend, sends the request there and returns its response, or a local reply. `first` is the attempt
@@ -86,8 +87,8 @@ pub(super) async fn send<'a>(
     let port = &*destination;
     let errors = request.progress.error_pages().filter(|errors| errors.intercept);
     let app = upstream_protocol(&request.routed, port);
-    let is_buffered = match buffering::apply(request, &mut exchange, app).await {
-        Ok(is_buffered) => is_buffered,
+    let (call, is_late) = match before_sending(request, choice.target, interim, &mut exchange, app).await {
+        Ok(ready) => ready,
         Err(reply) => return Ok(send_local_reply(context, exchange, &reply)),
     };
     let (web, body) = translate_grpc_web(app, request);
@@ -123,12 +124,33 @@ pub(super) async fn send<'a>(
         body: request.routed.without_checked_trailers(&passed, body).asked_for(canonical.waits),
         parts,
         round,
+        picker: call.as_deref(),
     };
-    let sent = if is_buffered { forward_late(&plan, exchange).await } else { forward(&plan, first, exchange).await };
+    let mut sent = if is_late { forward_late(&plan, exchange).await } else { forward(&plan, first, exchange).await };
+    if let Some(reply) = call.as_ref().and_then(|call| call.take_reply()) {
+        sent = sent.or_else(|unserved| Ok(send_local_reply(context, unserved.exchange, &reply)));
+    }
     let Some(web) = web else { return sent };
     match sent {
         Err(unserved) if unserved.may_move && action.has_standby() => Err(unserved),
         sent => Ok(web.translate_response(sent.unwrap_or_else(|unserved| unserved.reply(context)))),
+    }
+}
+
+/// Asks the backend's endpoint picker, or else buffers the body if the pod needs that. Also returns whether the request
+/// has waited for either, so that a newer table may have other endpoints.
+#[inline]
+async fn before_sending(
+    request: &mut FilteredRequest<'_>,
+    backend: &BackendTarget,
+    interim: &Interim,
+    exchange: &mut Exchange,
+    app: AppProtocol,
+) -> Result<(Option<Box<PickerCall>>, bool), LocalReply> {
+    let view = request.routed.view;
+    match view.table.endpoint_picker(backend) {
+        Some(own) => Ok((Box::pin(picker::ask(request, (backend, own), interim, exchange)).await?, true)),
+        None => Ok((None, buffering::apply(request, exchange, app).await?)),
     }
 }
 

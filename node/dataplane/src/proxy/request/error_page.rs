@@ -105,6 +105,7 @@ async fn fetch(
         parts: &parts,
         body: Replay::new(replay::empty(), &context.retained),
         round: forward::Round::default(),
+        picker: None,
     };
     forward::forward(&forward, None, exchange).await.unwrap_or_else(|unserved| unserved.reply(context))
 }

@@ -7,6 +7,7 @@ mod captured;
 mod dispatch;
 mod error_page;
 mod listener;
+mod picker;
 mod policy_page;
 mod routed;
 pub(crate) mod short;

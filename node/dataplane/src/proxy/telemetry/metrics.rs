@@ -3,8 +3,10 @@
 
 mod bounded;
 mod client_limits;
+mod pickers;
 mod route;
 mod rule;
+mod via;
 mod zones;
 
 use std::ops::Deref;
@@ -34,8 +36,10 @@ use crate::proxy::availability::Availability;
 pub(crate) use bounded::{Bounded, Labels, OTHER, SeriesLimits};
 pub(crate) use client_limits::ClientLimit;
 use client_limits::ClientLimits;
+pub(crate) use pickers::PickerMetrics;
 use route::RouteMetrics;
 pub use rule::RuleMetrics;
+pub use via::Via;
 pub(crate) use zones::ZoneCounters;
 use zones::ZoneMetrics;
 
@@ -59,31 +63,6 @@ const BUDGETED_RETRIES: [&str; 3] = ["status", "broken", "timeout"];
 /// The reasons of failed TLS handshakes with clients.
 const HANDSHAKE_FAILURES: [&str; 7] =
     ["unknown_sni", "no_certificate", "client_certificate", "protocol", "timeout", "http3", "other"];
-
-/// How an endpoint is reached.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Via {
-    /// Directly: the pod is on this node.
-    Local,
-    /// Through the tunnel.
-    Tunnel,
-    /// Directly: the endpoint's node has no peer.
-    Direct,
-    /// Directly: the peer on the endpoint's node is unavailable.
-    Fallback,
-}
-
-impl Via {
-    /// The value in metrics, logs and debug headers.
-    pub fn name(self) -> &'static str {
-        match self {
-            Via::Local => "local",
-            Via::Tunnel => "tunnel",
-            Via::Direct => "direct",
-            Via::Fallback => "fallback",
-        }
-    }
-}
 
 /// Labels of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -221,6 +200,7 @@ pub struct ProxyMetrics {
     pub(crate) failures: RouteFailures,
     /// Kept here, because the released `ProxyContext` cannot get another field.
     pub(crate) availability: Availability,
+    pub(crate) pickers: PickerMetrics,
     picked: [Counter; 4],
     total: Sums,
     /// See [`ProxyMetrics::group`].
@@ -330,6 +310,7 @@ impl ProxyMetrics {
             client_limits: ClientLimits::new(registry),
             zones: ZoneMetrics::new(registry, &limits),
             availability: Availability::new(registry, &limits),
+            pickers: PickerMetrics::new(registry, &limits),
             backends,
             total: Sums::default(),
             groups: Mutex::default(),

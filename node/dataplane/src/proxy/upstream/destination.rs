@@ -50,6 +50,8 @@ pub(crate) enum Destination<'t> {
     External(Arc<ServicePort>),
     /// A Service's port with one more endpoint, which is terminating and has the client's session.
     Draining(Arc<ServicePort>),
+    /// The members of an InferencePool that its picker has chosen, in order.
+    Chosen(Arc<ServicePort>),
 }
 
 impl<'t> Destination<'t> {
@@ -93,7 +95,7 @@ impl Deref for Destination<'_> {
     fn deref(&self) -> &ServicePort {
         match self {
             Destination::Service(port) => port,
-            Destination::External(port) | Destination::Draining(port) => port,
+            Destination::External(port) | Destination::Draining(port) | Destination::Chosen(port) => port,
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod cancellation;
 mod later_rounds;
+mod picked;
 mod timeout;
 
 use std::ops::ControlFlow;
@@ -19,11 +20,12 @@ use meshgate_core::snapshot::{AppProtocol, BackendTarget, Key, Kind, Timeouts};
 use meshgate_core::table::{Endpoint, ServicePort};
 use meshgate_http::replay::Replay;
 
-use super::attempt::{Attempt, AttemptError, Sender};
+use super::attempt::{Attempt, AttemptError, AttemptResult, Sender};
 use super::attempts::{Attempts, Next, Outcome, Plan, Recorded, Timing, after};
 use super::backend_policy::BackendPolicy;
 use super::destination::poll_newer_table;
 use super::first_attempt::FirstAttempt;
+use super::picker::PickerCall;
 use super::retry::RetryPolicy;
 use crate::proxy::exchange::framing::{self, Message};
 use crate::proxy::exchange::reply::{VIA, send_local_reply};
@@ -92,6 +94,8 @@ pub(crate) struct Forward<'a> {
     pub body: Replay,
     /// What follows from earlier backends and rounds of attempts.
     pub round: Round,
+    /// The call in which an endpoint picker has chosen the endpoints. Such a request begins with [`forward_late`].
+    pub picker: Option<&'a PickerCall>,
 }
 
 /// The circumstances of one round of attempts. The default is that of an ordinary request.
@@ -151,21 +155,14 @@ async fn attempt_loop(
                 let sending = pin!(forward.sender.send(attempt, exchange.carriage(), forward.parts, body, begun));
                 let permit = || forward.sender.permit((attempt.endpoint, attempt.via), forward.parts);
                 let cancellation = CancellationGuard(&attempt.endpoint.state);
-                let result = timeouts.wait(sending, permit).await;
+                let waiting = pin!(timeouts.wait(sending, permit));
+                let result = match forward.picker {
+                    None => waiting.await,
+                    Some(picker) => Box::pin(picker.watch(waiting)).await,
+                };
                 cancellation.disarm();
                 exchange.record_attempt_end();
-                let outcome = match &result {
-                    Ok((parts, _)) => Outcome::of_response(parts, forward.sender.app, forward.expected_status),
-                    // Otherwise any client could eject endpoints with a short deadline.
-                    Err(AttemptError::TimedOut) if forward.is_client_deadline(&exchange) => {
-                        Outcome::ClientSideError(AttemptError::TimedOut)
-                    }
-                    // A gRPC server resets the stream at the deadline, and that can be seen before the timer fires.
-                    Err(AttemptError::Broken(_)) if forward.is_past_client_deadline(&exchange) => {
-                        Outcome::ClientSideError(AttemptError::TimedOut)
-                    }
-                    Err(error) => Outcome::Error(*error),
-                };
+                let outcome = forward.outcome(&result, &exchange);
                 let timing = Timing { sent: exchange.sent(), now: exchange.now() };
                 if let Err(error) = &result {
                     attempts.detect_outage(*error, timing);
@@ -176,9 +173,14 @@ async fn attempt_loop(
                 } else if recorded == Recorded::Accepted
                     && let Ok((parts, inner)) = result
                 {
-                    let response =
-                        forward.finish_response(attempt, attempts.count(), parts, inner, in_flight, exchange);
-                    return ControlFlow::Break(response);
+                    let count = attempts.count();
+                    return ControlFlow::Break(match forward.picker {
+                        None => forward.finish_response(attempt, count, parts, inner, in_flight, exchange),
+                        Some(picker) => {
+                            let response = Response::from_parts(parts, inner);
+                            forward.finish_through(picker, (attempt, count), response, in_flight, exchange).await
+                        }
+                    });
                 }
             }
             // On Tokio's timer, because the pause may be shorter than a tick of the thread's timer.
@@ -196,6 +198,22 @@ async fn attempt_loop(
 }
 
 impl Forward<'_> {
+    #[inline]
+    fn outcome(&self, result: &AttemptResult, exchange: &Exchange) -> Outcome {
+        match result {
+            Ok((parts, _)) => Outcome::of_response(parts, self.sender.app, self.expected_status),
+            // Otherwise any client could eject endpoints with a short deadline.
+            Err(AttemptError::TimedOut) if self.is_client_deadline(exchange) => {
+                Outcome::ClientSideError(AttemptError::TimedOut)
+            }
+            // A gRPC server resets the stream at the deadline, and that can be seen before the timer fires.
+            Err(AttemptError::Broken(_)) if self.is_past_client_deadline(exchange) => {
+                Outcome::ClientSideError(AttemptError::TimedOut)
+            }
+            Err(error) => Outcome::Error(*error),
+        }
+    }
+
     /// Whether the request was sanitized as far as the policies of a newer table need.
     fn is_sanitized_for(&self, newer: &View) -> bool {
         let Some(mark) = self.parts.extensions.get::<UnverifiedProxyHeaders>() else { return true };
@@ -216,6 +234,10 @@ impl Forward<'_> {
         plan.deadline = self.timeouts.request.and_then(positive).map(|timeout| after(plan.started, timeout));
         plan.started = self.round.began.unwrap_or(plan.started);
         plan.awaits_rollout &= !self.round.has_alternative && !self.round.has_waited;
+        if self.picker.is_some() {
+            // No table brings another choice.
+            (plan.is_ordered, plan.awaits_rollout) = (true, false);
+        }
         if let Some(policy) = &self.backend_policy {
             plan.balancer = policy.balancer(self.context);
             plan.policy_limit = policy.limit();

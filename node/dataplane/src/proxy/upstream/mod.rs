@@ -12,6 +12,7 @@ pub(crate) mod first_attempt;
 pub(crate) mod forward;
 pub(crate) mod health_checks;
 pub(crate) mod peers;
+pub(crate) mod picker;
 pub(crate) mod retry;
 pub(crate) mod span_export;
 pub(crate) mod subrequest;

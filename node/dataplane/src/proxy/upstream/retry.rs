@@ -52,6 +52,8 @@ pub(crate) enum Purpose {
     Check,
     /// A mirrored copy, whose result matters to no client.
     Mirror,
+    /// The call to an endpoint picker. It lasts as long as the client's request, and the picker may queue it.
+    Picker,
     /// A layer 4 connection or flow.
     Connection,
 }
@@ -142,6 +144,8 @@ impl<'a> RetryPolicy<'a> {
             Some(failover) => failover.on.error,
             None => match self.purpose {
                 Purpose::Check => true,
+                // A picker may have counted the request towards the load of a pod.
+                Purpose::Picker => false,
                 // Only if the pod seems to have closed an idle connection.
                 Purpose::Mirror => broken.silent && broken.reused,
                 Purpose::Request | Purpose::Connection => broken.silent,

@@ -14,7 +14,7 @@ use meshgate_http::replay::Replay;
 
 use super::retry::Purpose;
 use super::subrequest::{self, SendOptions, Subrequest, SubrequestError};
-use crate::proxy::exchange::grpc::unary;
+use crate::proxy::exchange::grpc::messages;
 use crate::proxy::state::context::{ConnectionInfo, LocalState, ProxyContext};
 use crate::proxy::state::keyring::decrypt;
 use crate::proxy::state::request_origin::GatewayOrigin;
@@ -117,7 +117,7 @@ async fn send(local: &Arc<LocalState>, gateway: &Key, batch: Batch) -> Result<()
     parts.headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));
     parts.headers.insert(header::TE, HeaderValue::from_static("trailers"));
     let message = batch.encode(&context.node.0, policy.service_name.as_deref());
-    let body = Full::new(unary::frame(&message).ok_or("the batch is too large")?);
+    let body = Full::new(messages::frame(&message).ok_or("the batch is too large")?);
     let connection = GatewayOrigin::new(context, gateway.clone());
     let body = Replay::new(body, &context.retained);
     let request = Subrequest { local: Arc::clone(local), connection, view, target, rpc: true, parts, body };

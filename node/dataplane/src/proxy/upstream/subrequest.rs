@@ -1,5 +1,5 @@
-//! Requests that the proxy sends on its own account: authorization checks, OIDC token requests, mirrored copies, error
-//! pages and spans.
+//! Requests that the proxy sends on its own account: authorization checks, OIDC token requests, mirrored copies, calls
+//! to endpoint pickers, error pages and spans.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +12,16 @@ use meshgate_core::table::ServicePort;
 use meshgate_http::replay::Replay;
 use tokio::time::{Instant, timeout_at};
 
-use super::attempt::{AttemptError, Sender};
+use super::attempt::{AttemptError, Sender, ServiceTls};
 use super::attempts::{Attempts, Next, Outcome, Plan, Recorded, Timing, after};
-use super::destination::{Destination, poll_newer_table, upstream_tls};
+use super::destination::{Destination, UNVERIFYING, poll_newer_table, upstream_tls};
 use super::failure::Failure;
 use super::retry::{Purpose, RetryPolicy};
 use crate::proxy::exchange::InFlight;
 use crate::proxy::exchange::response_body::BodySource;
 use crate::proxy::local_reply::{BACKEND_INVALID, BACKEND_UNTRUSTED, LocalReply};
 use crate::proxy::policy::gateway::OriginalTarget;
+use crate::proxy::policy::permits::Permit;
 use crate::proxy::reason::OK;
 use crate::proxy::state::context::{ConnectionInfo, LocalState};
 use crate::proxy::state::request_origin::AsOrigin;
@@ -104,6 +105,8 @@ impl SubrequestError {
 pub(crate) struct SubResponse {
     pub head: response::Parts,
     pub body: BodySource,
+    /// For the long-lived call to a picker: tells when a policy change denies it.
+    pub permit: Option<Permit>,
     deadline: Instant,
     _in_flight: InFlight,
 }
@@ -176,8 +179,9 @@ impl Subrequest<dyn AsOrigin> {
                     },
                     Next::Fail(failure) => return Err(SubrequestError::Failed(failure)),
                 };
-                // The pod's own peer would follow the Service's settings, and use no TLS.
-                if attempt.via == Via::Tunnel && port.tls.is_none() && sender.tls.is_some() {
+                // The pod's own peer would follow the Service's settings, and use no TLS. It knows only unverified TLS.
+                let is_known = |tls: &ServiceTls<'_>| port.tls.is_some() || tls.stand_in == Some(&*UNVERIFYING);
+                if attempt.via == Via::Tunnel && sender.tls.as_ref().is_some_and(|tls| !is_known(tls)) {
                     attempt.via = Via::Direct;
                 }
                 let body = self.body.attempt().ok_or_else(|| SubrequestError::Failed(attempts.give_up(&plan)))?;
@@ -190,7 +194,9 @@ impl Subrequest<dyn AsOrigin> {
                 match (attempts.record(&plan, attempt, outcome, Timing { sent, now: context.clock.now() }), result) {
                     (Recorded::Accepted, Ok((head, body))) => {
                         self.body.forget();
-                        return Ok(SubResponse { head, body, deadline, _in_flight: in_flight });
+                        let to = (attempt.endpoint, attempt.via);
+                        let permit = (options.purpose == Purpose::Picker).then(|| sender.permit(to, &self.parts));
+                        return Ok(SubResponse { head, body, permit, deadline, _in_flight: in_flight });
                     }
                     (Recorded::Retry(reason), _) if options.purpose.reports_health() => {
                         context.metrics.retried(reason, "again")
@@ -236,6 +242,10 @@ impl Subrequest<dyn AsOrigin> {
             // Copies that wait for a dead backend would take the slots of all other mirrors.
             plan.awaits_rollout = false;
             plan.awaits_unknown_pods = false;
+        } else if options.purpose == Purpose::Picker {
+            // One picker has a stream for every request to its whole pool. If it is down, the failure mode applies at once.
+            plan.peer_limit = u32::MAX;
+            plan.awaits_rollout = false;
         }
         plan
     }

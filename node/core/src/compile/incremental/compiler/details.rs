@@ -5,8 +5,10 @@ use std::collections::BTreeSet;
 use std::fmt::Display;
 
 use super::Compiler;
+use crate::compile::route::inference_pools;
 use crate::intent::{BackendRef, DEFAULT_GATEWAYS, ParentRef, PortRef, XBackendDestination};
 use crate::object::{Object, ObjectKind, ObjectRef, Route, Spec};
+use crate::resource::failure_mode;
 use crate::snapshot::Key;
 use crate::table::duration_text;
 
@@ -57,6 +59,12 @@ impl Compiler {
         objects.named(name).or_else(|| objects.rejections.get(name)?.draft.as_deref())
     }
 
+    /// The picker of an InferencePool, for the objects that use the pool.
+    fn picker_of(&self, name: &ObjectRef) -> Option<String> {
+        let picker = inference_pools::picker(&self.world, name, self.world.objects.inference_pool(name)?)?.0;
+        Some(format!("{picker} for {}", name.reference()))
+    }
+
     /// What an object declares, and its links to other objects.
     pub fn details(&self, name: &ObjectRef) -> Vec<ObjectDetail> {
         let mut details = Details(Vec::new());
@@ -71,6 +79,7 @@ impl Compiler {
             let used = BTreeSet::from_iter(object.refers_to());
             details.add("Uses", BTreeSet::from_iter(used.iter().map(ObjectRef::reference)));
             details.add("Sleep", used.iter().filter_map(|name| self.sleep_of(name)));
+            details.add("Endpoint picker", used.iter().filter_map(|name| self.picker_of(name)));
         }
         details.add("Used by", BTreeSet::from_iter(self.world.objects.referrers.of(name).map(ObjectRef::reference)));
         details.0
@@ -141,6 +150,12 @@ impl Details {
                 }
                 self.add("Port", [backend.port]);
             }
+            Spec::InferencePool(pool) => {
+                self.add("Pod label", pool.labels.iter().map(|(name, value)| format!("{name}={value}")));
+                self.add("Target port", &pool.target_ports);
+                self.add("Endpoint picker", pool.picker.iter().map(|it| backend(it, namespace)));
+                self.add("Failure mode", pool.picker.iter().map(|_| failure_mode(pool.fails_open)));
+            }
             Spec::Certificate(certificate) => self.add("Certificate for", &certificate.dns_names),
             Spec::TrustBundle(_) => self.add("Content", ["CA certificates"]),
             Spec::Passwords(_) => self.add("Content", ["a password file"]),
@@ -159,14 +174,15 @@ impl Details {
     }
 }
 
-/// Like [`ObjectRef::reference`], for any kind. The Service that stands for a ServiceImport is spelled as that import,
-/// also if a port follows its name.
+/// Like [`ObjectRef::reference`], for any kind. The Service that stands for a ServiceImport or an InferencePool is
+/// spelled as that object, also if a port or punctuation follows its name.
 pub fn reference(kind: &str, namespace: &str, name: &str) -> String {
-    if kind == ObjectKind::Service.name()
-        && let Some((import, port)) = name.rsplit_once(Key::IMPORT_SUFFIX)
-        && (port.is_empty() || port.starts_with(':'))
-    {
-        return reference(ObjectKind::ServiceImport.name(), namespace, &format!("{import}{port}"));
+    for (declared, suffix) in Key::SERVICE_SUFFIXES.into_iter().filter(|_| kind == ObjectKind::Service.name()) {
+        if let Some((own, port)) = name.rsplit_once(suffix)
+            && (port.is_empty() || port.starts_with([':', ',', ';']))
+        {
+            return reference(declared, namespace, &format!("{own}{port}"));
+        }
     }
     let separator = if namespace.is_empty() { "" } else { "/" };
     format!("{}/{namespace}{separator}{name}", kind.to_ascii_lowercase())

@@ -1,14 +1,19 @@
 //! Tracks the Gateways to whose traffic NetworkPolicies apply, and reports the policies that the others get past.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::{Compiler, Delta};
 use crate::compile::codes;
 use crate::compile::policy::ancestors;
+use crate::compile::route::inference_pools;
 use crate::object::{Finding, Object, ObjectKind, ObjectRef, Spec};
 use crate::resource::Resource;
 use crate::snapshot::{Key, Kind, LabelRequirement, Labels, NetworkPort, NetworkRule, PodPort, ServiceSelector};
+
+/// The kinds of backends whose selectors are compared with those of the policies.
+const SELECTING: [ObjectKind; 2] = [ObjectKind::Service, ObjectKind::InferencePool];
 
 /// The Gateways that have a network identity.
 #[derive(Debug, Default)]
@@ -37,7 +42,7 @@ impl Compiler {
         delta: &Delta,
     ) {
         let mut namespaces: BTreeSet<Arc<str>> = BTreeSet::new();
-        for name in changed.filter(|name| matches!(name.kind, ObjectKind::NetworkPolicy | ObjectKind::Service)) {
+        for name in changed.filter(|name| name.kind == ObjectKind::NetworkPolicy || SELECTING.contains(&name.kind)) {
             namespaces.insert(Arc::clone(&name.namespace));
             if name.kind == ObjectKind::NetworkPolicy {
                 self.reports.set_findings(name, Vec::new());
@@ -56,9 +61,8 @@ impl Compiler {
             if policies.is_empty() {
                 continue;
             }
-            let finding = objects
-                .in_namespace(ObjectKind::Service, &namespace)
-                .find_map(|service| self.bypass(service, &policies));
+            let mut backends = SELECTING.into_iter().flat_map(|kind| objects.in_namespace(kind, &namespace));
+            let finding = backends.find_map(|backend| self.bypass(backend, &policies));
             for policy in policies {
                 let own = finding.iter().filter(|(name, _)| **name == policy.meta.object);
                 self.reports.set_findings(&policy.meta.object, own.map(|(_, finding)| finding.clone()).collect());
@@ -66,14 +70,18 @@ impl Compiler {
         }
     }
 
-    /// The first policy that isolates a Service's pods, with its finding, if a Gateway without an identity leads there.
-    fn bypass<'p>(&self, service: &Object, policies: &[&'p Object]) -> Option<(&'p ObjectRef, Finding)> {
-        let name = &service.meta.object;
-        let key = Key::new(Kind::Service, &name.namespace, &name.name);
+    /// The first policy that isolates a backend's pods, with its finding, if a Gateway without an identity leads there.
+    fn bypass<'p>(&self, backend: &Object, policies: &[&'p Object]) -> Option<(&'p ObjectRef, Finding)> {
+        let name = &backend.meta.object;
+        let (key, pods) = match &backend.spec {
+            Spec::Service(service) => {
+                (Key::new(Kind::Service, &name.namespace, &name.name), Cow::Borrowed(service.selector.as_ref()?))
+            }
+            Spec::InferencePool(pool) => (inference_pools::service_key(name), Cow::Owned(pool.selector())),
+            _ => return None,
+        };
         let gateway = self.ancestors.of(&key).find(|gateway| !self.network_identities.gateways.contains(gateway))?;
-        let Spec::Service(declared) = &service.spec else { return None };
-        let pods = declared.selector.as_ref()?;
-        let labels = pod_labels(pods);
+        let labels = pod_labels(&pods);
         let isolating = Vec::from_iter(
             policies.iter().filter_map(|policy| Some((&policy.meta.object, ingress_rules(policy, &labels)?))),
         );

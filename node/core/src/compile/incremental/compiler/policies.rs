@@ -4,11 +4,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Compiler, Delta, Dirty, Key, ObjectKind, ObjectRef, Resource, Spec};
-use crate::compile::incremental::dirty_policies::xbackends_of;
+use crate::compile::incremental::dirty_policies::backends_with_ancestors;
 use crate::compile::ingress_class::members::{self, gateway_key};
 use crate::compile::ingress_class::paths::host;
 use crate::compile::objects::attached;
 use crate::compile::policy::xbackend;
+use crate::compile::route::inference_pools;
 use crate::compile::route::policies::{self, Inputs};
 
 impl Compiler {
@@ -34,7 +35,7 @@ impl Compiler {
         }
     }
 
-    /// Compiles the dirty policies and XBackends.
+    /// Compiles the dirty policies, XBackends and InferencePools.
     pub(super) fn update_policies_and_backends(&mut self, dirty: &mut Dirty, delta: &mut Delta) {
         let objects = &self.world.objects;
         if dirty.all || dirty.all_policies_and_backends {
@@ -42,8 +43,12 @@ impl Compiler {
             let rejected = objects.rejections.keys().filter(|name| policies::KINDS.contains(&name.kind));
             dirty.policies_and_backends.extend(all.chain(rejected).cloned());
         }
-        let backends: Vec<ObjectRef> =
-            dirty.policies_and_backends.iter().filter_map(|name| objects.named(name)).flat_map(xbackends_of).collect();
+        let backends: Vec<ObjectRef> = dirty
+            .policies_and_backends
+            .iter()
+            .filter_map(|name| objects.named(name))
+            .flat_map(backends_with_ancestors)
+            .collect();
         dirty.policies_and_backends.extend(backends);
         for name in std::mem::take(&mut dirty.policies_and_backends) {
             if self.compile_policy_or_backend(&name, delta) {
@@ -64,6 +69,7 @@ impl Compiler {
         let keys = match name.kind {
             ObjectKind::RoutePolicy => vec![attached::policy_key(name)],
             ObjectKind::XBackend => vec![xbackend::service_key(name), xbackend::endpoints_key(name)],
+            ObjectKind::InferencePool => inference_pools::keys(name),
             _ => Vec::new(),
         };
         self.replace_resources(keys, output.resources, delta);

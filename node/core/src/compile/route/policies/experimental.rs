@@ -1,11 +1,8 @@
 //! The resources and statuses of XBackends, XBackendTrafficPolicies and XTelemetryPolicies.
 
-use std::collections::BTreeMap;
-
 use super::{Ancestor, Inputs, PolicyOutput, TargetProblem, users};
 use crate::compile::codes;
 use crate::compile::objects::attached;
-use crate::compile::objects::grants::permitted;
 use crate::compile::policy::xbackend;
 use crate::compile::route::backends::{self, BackendError, ReferenceStyle};
 use crate::compile::route::xbackends::NEEDS_PERMISSION;
@@ -38,10 +35,7 @@ pub(super) fn backend(inputs: Inputs<'_>, meta: &Meta, backend: &XBackend) -> Po
             output.resources.push((xbackend::endpoints_key(name), Resource::Endpoints(endpoints)));
         }
     }
-    let to = (name.kind, &*name.namespace, &*name.name);
-    let referrers = objects.referrers.of(name).filter(|from| permitted(objects, (from.kind, &from.namespace), to));
-    let servers: BTreeMap<ObjectRef, ExternalAccess> =
-        referrers.flat_map(|from| users::servers(inputs, from)).collect();
+    let servers = users::servers_of_backend(inputs, name);
     let is_external = matches!(backend.destination, XBackendDestination::Hostname(_));
     let ancestors = servers.iter().map(|(server, access)| {
         let refused = (is_external && !access.enabled).then(|| ("NotAllowed", format!("it {NEEDS_PERMISSION}")));

@@ -1,4 +1,5 @@
-//! Compiles the objects that extend routes: RoutePolicies, XBackends, XBackendTrafficPolicies and XTelemetryPolicies.
+//! Compiles the objects that extend routes: RoutePolicies, InferencePools, XBackends, XBackendTrafficPolicies and
+//! XTelemetryPolicies.
 //!
 //! Each is compiled on its own, from declared objects only. Gateways and routes are compiled afterwards, and need no
 //! more of a RoutePolicy than its [`PolicyEffect`].
@@ -6,6 +7,7 @@
 pub(crate) mod bindings;
 mod credentials;
 mod experimental;
+mod inference_pool;
 pub(crate) mod listeners;
 mod providers;
 mod route_policy;
@@ -25,8 +27,13 @@ use crate::resource::Resource;
 use crate::snapshot::Key;
 
 /// The kinds that this module compiles.
-pub(crate) const KINDS: [ObjectKind; 4] =
-    [ObjectKind::RoutePolicy, ObjectKind::XBackend, ObjectKind::BackendTrafficPolicy, ObjectKind::TelemetryPolicy];
+pub(crate) const KINDS: [ObjectKind; 5] = [
+    ObjectKind::RoutePolicy,
+    ObjectKind::XBackend,
+    ObjectKind::BackendTrafficPolicy,
+    ObjectKind::TelemetryPolicy,
+    ObjectKind::InferencePool,
+];
 
 /// The most ancestors in a status. The CRDs allow no more.
 const MAX_ANCESTORS: usize = 16;
@@ -59,6 +66,7 @@ pub(crate) fn compile(inputs: Inputs<'_>, object: &Object) -> PolicyOutput {
         Spec::XBackend(backend) => experimental::backend(inputs, &object.meta, backend),
         Spec::BackendTrafficPolicy(policy) => experimental::traffic_policy(inputs, &object.meta, policy),
         Spec::TelemetryPolicy(policy) => experimental::telemetry_policy(inputs, &object.meta, policy),
+        Spec::InferencePool(pool) => inference_pool::compile(inputs, &object.meta, pool),
         _ => PolicyOutput::default(),
     }
 }

@@ -2,9 +2,12 @@
 //!
 //! Only declarations are read. A Gateway that a route names counts even if it rejects the route.
 
+use std::collections::BTreeMap;
+
 use super::Inputs;
 use crate::compile::gateway::{gateways, parameters};
 use crate::compile::ingress_class::members;
+use crate::compile::objects::grants::permitted;
 use crate::compile::objects::store::Objects;
 use crate::compile::route::parents;
 use crate::intent::{DEFAULT_GATEWAYS, ParentRef};
@@ -61,6 +64,13 @@ pub(super) fn servers(inputs: Inputs<'_>, name: &ObjectRef) -> Vec<Server> {
         }
         _ => Vec::new(),
     }
+}
+
+/// The servers of the objects that refer to a backend, and may do so.
+pub(super) fn servers_of_backend(inputs: Inputs<'_>, backend: &ObjectRef) -> BTreeMap<ObjectRef, ExternalAccess> {
+    let (objects, to) = (&inputs.world.objects, (backend.kind, &*backend.namespace, &*backend.name));
+    let referrers = objects.referrers.of(backend).filter(|from| permitted(objects, (from.kind, &from.namespace), to));
+    referrers.flat_map(|from| servers(inputs, from)).collect()
 }
 
 /// Returns whether a RoutePolicy can target objects of a kind.

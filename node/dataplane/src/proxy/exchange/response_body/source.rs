@@ -34,6 +34,11 @@ pub struct RecodedBody {
     pub(super) source: ResponseBody,
 }
 
+/// The error of a source that has cut its body short, with the `reason` for logs and metrics.
+#[derive(Debug, thiserror::Error)]
+#[error("the response was cut short: {0}")]
+pub(crate) struct CutShort(pub &'static str);
+
 /// What changes the bytes of a body.
 pub(crate) enum Coder {
     Compress(Compressor),

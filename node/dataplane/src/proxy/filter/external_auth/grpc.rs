@@ -15,7 +15,7 @@ use prost::Message;
 
 use super::grpc_fields::{self as fields, ADD_IF_ABSENT, OVERWRITE_IF_EXISTS, OVERWRITE_IF_EXISTS_OR_ADD};
 use super::verdict::{Admission, Verdict};
-use crate::proxy::exchange::grpc::{GrpcProtocol, unary};
+use crate::proxy::exchange::grpc::{GrpcProtocol, messages};
 use crate::proxy::filter::{FilteredRequest, Routed};
 use crate::proxy::upstream::subrequest::FullResponse;
 
@@ -44,7 +44,7 @@ pub(super) fn check_request(
         fields::CheckRequest::new(principal(request.routed).unwrap_or_default(), request_id(&request.parts.headers));
     let mut encoded = message.encode_to_vec();
     more.encode(&mut encoded).ok()?;
-    Some((head, unary::frame(&encoded)?))
+    Some((head, messages::frame(&encoded)?))
 }
 
 /// The identity in the client's certificate, as Envoy picks it: the first URI, else the first DNS name, else the subject.
@@ -118,7 +118,7 @@ pub(super) fn verdict(FullResponse { head, body, trailers }: FullResponse, sent:
     if head.status != StatusCode::OK || trailers?.get("grpc-status")? != "0" {
         return None;
     }
-    let message = unary::message(body.as_ref()?)?;
+    let message = messages::message(body.as_ref()?)?;
     let response = pb::CheckResponse::decode(message).ok()?;
     match (response.status.map(|status| status.code), response.denied_response, response.ok_response) {
         (None, None, None) => None,
@@ -215,7 +215,7 @@ mod tests {
         assert_eq!(admission.set["a"], "b");
         assert_eq!(admission.set_parameters, [("t".to_owned(), "x".to_owned())]);
 
-        let message = unary::message(response).unwrap();
+        let message = messages::message(response).unwrap();
         let changes = pb::CheckResponse::decode(message).unwrap().ok_response.unwrap();
         let more = fields::CheckResponse::decode(message).unwrap().ok_response.unwrap();
         let sent = HeaderMap::from_iter([(HeaderName::from_static("a"), HeaderValue::from_static("own"))]);

@@ -44,6 +44,17 @@ pub(super) struct Admission {
     pub set_parameters: Vec<(String, String)>,
 }
 
+/// The extension of a request whose headers authorization services have set or removed. A name may end with `*`.
+#[derive(Clone, Default)]
+pub(crate) struct DecidedHeaders(Vec<String>);
+
+impl DecidedHeaders {
+    /// Whether a backend could read a header as one of them.
+    pub(crate) fn covers(&self, name: &str) -> bool {
+        self.0.iter().any(|decided| is_covered(decided, name))
+    }
+}
+
 impl Verdict {
     /// Changes the request, or returns the reply that ends it.
     pub(super) fn enforce(self, request: &mut FilteredRequest<'_>) -> Result<(), LocalReply> {
@@ -86,6 +97,10 @@ fn admit(admission: Admission, request: &mut FilteredRequest<'_>) {
     remove_headers(headers, set.keys().map(HeaderName::as_str).chain(remove.iter().map(String::as_str)));
     for (name, value) in set.iter().chain(&append) {
         headers.append(name, value.clone());
+    }
+    if !(set.is_empty() && append.is_empty() && remove.is_empty()) {
+        let decided = set.keys().chain(append.keys()).map(HeaderName::to_string).chain(remove);
+        request.parts.extensions.get_or_insert_default::<DecidedHeaders>().0.extend(decided);
     }
     if !drops_consumed {
         set.keys().for_each(|name| request.keep_header(name));

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use http::{Method, request};
@@ -36,6 +37,8 @@ pub(crate) struct Plan<'a> {
     pub strategy: Option<Strategy>,
     /// The ID of the endpoint that has the client's login or session.
     pub pinned: Option<u64>,
+    /// An endpoint picker has chosen the port's endpoints, so they are tried in order, even if they are ejected.
+    pub is_ordered: bool,
     /// The client, for session affinity.
     pub client: IpAddr,
     /// Where its endpoint is remembered, if it is an enrolled pod and the port has session affinity.
@@ -89,6 +92,7 @@ impl<'a> Plan<'a> {
             balancer: Balancer::DEFAULT,
             strategy: None,
             pinned: None,
+            is_ordered: false,
             client,
             affinities: is_remembered.then(|| context.pods.affinities()),
             transport: Transport::Tcp,
@@ -143,12 +147,24 @@ impl<'a> Plan<'a> {
             limit: self.policy_limit.unwrap_or(self.peer_limit),
             may_try: self.policy.purpose().reports_health(),
         };
+        if self.is_ordered {
+            return self.pick_in_order(&request);
+        }
         if let Some(affinities) = self.affinities
             && let Some(picked) = self.pick_remembered(affinities, request)
         {
             return picked;
         }
         self.balancer.pick(self.port, &request, self.strategy)
+    }
+
+    fn pick_in_order(&self, request: &PickRequest<'_>) -> Picked<'a> {
+        let left = || self.port.endpoints.iter().filter(|it| !request.exclude.contains(&it.address));
+        match left().find(|it| it.state.in_flight.load(Ordering::Relaxed) < request.limit) {
+            Some(endpoint) => Picked::Endpoint(endpoint),
+            None if left().next().is_some() => Picked::Full,
+            None => Picked::Nothing,
+        }
     }
 
     /// Prefers the client's last endpoint. As with kube-proxy, that stays the client's for as long as the Service

@@ -246,6 +246,9 @@ impl Attempts {
     fn on_timeout(&mut self, ended: &Ended<'_>) -> Result<Recorded, Failure> {
         let plan = ended.plan;
         self.count += 1;
+        if plan.policy.purpose() == Purpose::Picker {
+            return Err(Failure::Timeout);
+        }
         if plan.request.is_some_and(|request| request.body.awaited()) {
             return Err(Failure::ClientSlow);
         }

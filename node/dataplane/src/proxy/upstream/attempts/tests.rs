@@ -76,6 +76,7 @@ impl Fixture {
             balancer: Balancer::DEFAULT,
             strategy: None,
             pinned: Some(0),
+            is_ordered: false,
             client: [10, 1, 0, 1].into(),
             affinities: None,
             transport: meshgate_core::snapshot::Transport::Tcp,
@@ -118,6 +119,16 @@ fn count_attempts(plan: &Plan<'_>, now: u64, outcome: Outcome) -> usize {
     let sent = (0..100).take_while(|_| matches!(step(&mut attempts, plan, now, outcome), Step::Sent(_))).count();
     assert_eq!(attempts.count() as usize, sent, "the number in `x-meshgate-attempts`");
     sent
+}
+
+#[test]
+fn the_endpoints_of_a_picker_are_tried_in_order() {
+    let fixture = Fixture::new(3, Method::POST);
+    let plan = Plan { is_ordered: true, pinned: Some(2), awaits_rollout: false, ..fixture.plan(Purpose::Request) };
+    let (mut attempts, refused) = (Attempts::default(), Outcome::Error(AttemptError::Refused("connect")));
+    let steps = std::iter::repeat_with(|| step(&mut attempts, &plan, 0, refused)).filter(|it| *it != Step::Backoff);
+    let expected = [Step::Sent(0), Step::Sent(1), Step::Sent(2), Step::Fail(Failure::Refused)];
+    assert_eq!(Vec::from_iter(steps.take(4)), expected);
 }
 
 fn closed(reused: bool) -> Outcome {

@@ -16,6 +16,7 @@ use crate::proxy::local_reply::LocalReply;
 use crate::proxy::state::context::ProxyContext;
 use crate::proxy::state::view::View;
 use crate::proxy::transport::fault::Fault;
+use crate::proxy::upstream::attempt::Sender;
 use crate::proxy::upstream::attempts::Attempts;
 use crate::proxy::upstream::destination::Destination;
 use crate::proxy::upstream::endpoint_wait::EndpointWait;
@@ -90,12 +91,19 @@ pub(super) fn continue_with<'f>(forward: &'f Forward<'_>, mut state: Box<Interru
                     forward.sender.local.view()
                 }
             };
+            if forward.is_refused_by(&view) {
+                return Err(unserved(exchange, Failure::Revoked, &attempts));
+            }
             let found = Destination::find(forward.context, &view.table, forward.backend).await.ok();
             let Some(mut port) = found.filter(|_| forward.is_sanitized_for(&view)) else {
                 let failure = attempts.give_up(&forward.plan(&exchange));
                 return Err(unserved(exchange, failure, &attempts));
             };
             forward.sticky.iter().for_each(|sticky| port.keep_session(&view.table, forward.backend, sticky));
+            if let Some(chosen) = forward.picker.and_then(|it| view.table.chosen_members(forward.backend, it.chosen()))
+            {
+                port = Destination::Chosen(chosen.into());
+            }
             let mut newer = Forward { port: &port, round, ..forward.clone() };
             newer.sender.table = &view.table;
             state = match attempt_loop(&newer, attempts, None, forward.context.clock.now(), exchange).await {
@@ -107,6 +115,12 @@ pub(super) fn continue_with<'f>(forward: &'f Forward<'_>, mut state: Box<Interru
 }
 
 impl Forward<'_> {
+    /// Whether a restriction that has come since the request was admitted keeps it from every pod.
+    fn is_refused_by(&self, newer: &View) -> bool {
+        let Sender { connection, table, admitted, .. } = self.sender;
+        admitted.is_some_and(|it| connection.origin().is_refused_since(self.context, (table, newer), it, self.parts))
+    }
+
     /// Waits for an endpoint, if the Service asks for that. The error is the failure to end with.
     async fn wait(
         &self,

@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, Full, Limited};
 use meshgate_core::snapshot::HealthCheck;
 use prost::Message;
 
-use crate::proxy::exchange::grpc::unary;
+use crate::proxy::exchange::grpc::messages;
 use crate::proxy::transport::pool::{RequestBody, Target};
 
 /// The longest response body that is read, in bytes.
@@ -40,7 +40,7 @@ pub(super) async fn check(
     let request = request.header(header::CONTENT_TYPE, "application/grpc").header(header::TE, "trailers");
     let (head, ()) = request.body(()).map_err(io::Error::other)?.into_parts();
     let message = HealthCheckRequest { service: service.to_owned() }.encode_to_vec();
-    let body = unary::frame(&message).ok_or(io::ErrorKind::InvalidInput)?;
+    let body = messages::frame(&message).ok_or(io::ErrorKind::InvalidInput)?;
     let body = Full::new(body).map_err(meshgate_http::BodyError::from).boxed_unsync();
     let (head, body) = target.send_once_http2(source, &head, RequestBody::Other(body)).await?.into_parts();
     if head.status != StatusCode::OK {
@@ -62,5 +62,5 @@ pub(super) async fn check(
 
 /// The health status in a body of exactly one uncompressed message.
 fn decode(body: &[u8]) -> Option<i32> {
-    Some(HealthCheckResponse::decode(unary::message(body)?).ok()?.status)
+    Some(HealthCheckResponse::decode(messages::message(body)?).ok()?.status)
 }
