@@ -102,7 +102,7 @@ fn gaps() -> Vec<(&'static str, &'static str, Value)> {
         ("XBackend without port.number", "", backend("HTTP", json!({}))),
         ("More than 64 tracing.attributes", "", experimental("XTelemetryPolicy", telemetry)),
         (
-            "Backends other than Services, XBackends and ServiceImports",
+            "Backends other than Services, XBackends, ServiceImports and InferencePools",
             BACKEND,
             json!({"group": "example.com", "kind": "Bucket"}),
         ),

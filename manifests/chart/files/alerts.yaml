@@ -166,6 +166,16 @@ groups:
       description: Requests to {{ $labels.route }} go to the standby {{ $labels.backend }}. Run `meshctl analyze`.
       runbook_url: docs/guides/failover.md#see-a-standby-in-use
 
+  # With FailOpen, clients see no error. `for` is longer than the window, so the restart of a picker does not fire it.
+  - alert: MeshgatePickerFailing
+    expr: sum by (backend, cause) (increase(meshgate_picker_failures_total[5m])) > 0
+    for: 10m
+    labels: {severity: warning}
+    annotations:
+      summary: An endpoint picker keeps failing
+      description: The picker of {{ $labels.backend }} fails with the cause {{ $labels.cause }}. The gateways' logs have the details.
+      runbook_url: docs/guides/troubleshooting.md#meshgatepickerfailing
+
   # Requests at Gateways, streams, and the connections of enrolled pods, whose destination takes the place of a backend.
   - record: meshgate:failed_waits:total
     expr: |

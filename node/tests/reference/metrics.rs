@@ -90,9 +90,19 @@ fn registered(file: &str) -> Vec<String> {
     names.map(|name| stem(&format!("{prefix}_{name}"))).collect()
 }
 
-/// Whether a source file has a label struct with exactly these fields, or uses each of them in a `(name, value)` pair.
-fn declares(file: &str, labels: &BTreeSet<String>) -> bool {
-    let mut structs = file.split("EncodeLabelSet)]\n").skip(1).map(|rest| source::members(rest, " {"));
+/// What precedes the declaration of a label struct.
+const LABEL_STRUCT: &str = "EncodeLabelSet)]\n";
+
+/// Whether a source file uses exactly these labels: in a label struct of its own or of its parent module, or each in a
+/// `(name, value)` pair.
+fn declares(file: &str, all: &[String], labels: &BTreeSet<String>) -> bool {
+    let imported = Vec::from_iter(file.lines().filter(|line| line.starts_with("use super::")));
+    let is_imported = |rest: &&str| {
+        let name = rest.split(" {").next().and_then(|head| head.rsplit(' ').next());
+        imported.iter().flat_map(|line| line.split(|c: char| !c.is_alphanumeric())).any(|word| Some(word) == name)
+    };
+    let foreign = all.iter().flat_map(|other| other.split(LABEL_STRUCT).skip(1)).filter(is_imported);
+    let mut structs = file.split(LABEL_STRUCT).skip(1).chain(foreign).map(|rest| source::members(rest, " {"));
     structs.any(|fields| BTreeSet::from_iter(fields.into_iter().map(|field| field.name)) == *labels)
         || labels.iter().all(|label| file.contains(&format!("(\"{label}\", ")))
 }
@@ -140,7 +150,7 @@ fn the_comments_match_the_source() {
     assert_same(&what, commented, files.iter().flat_map(|file| registered(file)));
     for file in &files {
         for metric in described(file) {
-            assert!(declares(file, &BTreeSet::from_iter(metric.labels)), "the labels of {}", metric.name);
+            assert!(declares(file, &files, &BTreeSet::from_iter(metric.labels)), "the labels of {}", metric.name);
         }
     }
 }

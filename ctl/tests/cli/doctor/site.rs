@@ -203,7 +203,7 @@ fn objects() -> BTreeMap<&'static str, Vec<Value>> {
             "customresourcedefinitions",
             ObjectKind::ALL
                 .iter()
-                .filter(|it| it.group().contains("gate") || it.group().contains("multicluster"))
+                .filter(|it| ["gate", "multicluster", "inference"].iter().any(|part| it.group().contains(part)))
                 .map(crd)
                 .collect(),
         ),
