@@ -1,17 +1,20 @@
 //! Exits the process when one of its runtimes stalls. Restarting from the state on disk is faster than any diagnosis.
 //!
-//! One thread asks every runtime for a heartbeat, which one of its tasks sends, so an idle runtime needs no timer. The
-//! watchdog counts missed heartbeats, not elapsed time, so it does not kill a process that resumes after SIGSTOP or a
-//! paused VM. A thread that waits for a busy node gets more time, because a new process would wait too.
+//! One thread asks every runtime for a heartbeat, which one of its tasks sends, so an idle runtime needs no timer. A
+//! runtime that is parked, because it has no work, is seldom asked.
+//!
+//! The watchdog counts missed heartbeats, not elapsed time, so it does not kill a process that resumes after SIGSTOP or
+//! a paused VM. A thread that waits for a busy node gets more time, because a new process would wait too.
 
 mod thread;
 
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeMetrics};
 use tokio::sync::Notify;
 
 use thread::ThreadStatus;
@@ -20,6 +23,9 @@ use thread::ThreadStatus;
 pub const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// While no heartbeat is missing, one check stands for this many.
 const CALM_CHECKS: u32 = 4;
+/// How many checks in a row leave a parked runtime asleep. A runtime also counts as parked while it calls the wakers of
+/// timers and sockets, which could hang.
+const MAX_UNASKED_CHECKS: u32 = 9;
 /// Consecutive checks without a heartbeat after which a runtime counts as stalled: 5 s.
 const STALLED_CHECKS: u32 = 20;
 /// The same while its thread waits for a CPU or for the kernel: 30 s.
@@ -63,8 +69,23 @@ struct Runtime {
     /// The thread of its last heartbeat.
     thread: AtomicI32,
     ended: AtomicBool,
+    /// Set by [`Heartbeat::respond`].
+    metrics: OnceLock<RuntimeMetrics>,
     #[cfg(debug_assertions)]
     stalls: bool,
+}
+
+impl Runtime {
+    /// Whether all of its threads wait for work.
+    fn is_parked(&self) -> bool {
+        #[cfg(debug_assertions)]
+        if self.stalls {
+            return false;
+        }
+        self.metrics.get().is_some_and(|metrics| {
+            (0..metrics.num_workers()).all(|worker| metrics.worker_park_unpark_count(worker) % 2 == 1)
+        })
+    }
 }
 
 impl Watchdog {
@@ -83,6 +104,7 @@ impl Watchdog {
             asked: Notify::new(),
             thread: AtomicI32::new(0),
             ended: AtomicBool::new(false),
+            metrics: OnceLock::new(),
             #[cfg(debug_assertions)]
             stalls: std::env::var_os(STALL).is_some_and(|stalls| stalls == name),
         });
@@ -109,8 +131,11 @@ impl Heartbeat {
         self.0.asked.notified().await;
     }
 
-    /// Sends each wanted heartbeat, for as long as it is polled.
+    /// Sends each wanted heartbeat, for as long as it is polled. Few are wanted while the runtime is parked.
     pub async fn respond(self) -> Infallible {
+        if let Ok(runtime) = Handle::try_current() {
+            self.0.metrics.get_or_init(|| runtime.metrics());
+        }
         loop {
             self.beat();
             self.asked().await;
@@ -164,25 +189,33 @@ struct RuntimeRecord {
     beats: u64,
     /// Checks since the last new heartbeat.
     without: u32,
-    /// The CPU time of its thread at the first of those checks.
+    /// The checks in a row that have found it parked, and have not asked for a heartbeat.
+    unasked: u32,
+    /// The CPU time of its thread at the first check that missed a heartbeat.
     cpu_time_before: Option<Duration>,
 }
 
 impl RuntimeRecord {
     fn new(runtime: Arc<Runtime>) -> Self {
-        RuntimeRecord { runtime, beats: 0, without: 0, cpu_time_before: None }
+        RuntimeRecord { runtime, beats: 0, without: 0, unasked: 0, cpu_time_before: None }
     }
 
     /// Counts a number of checks, and asks for the next heartbeat. Describes the stall, if there is one.
     fn check(&mut self, checks: u32, read_thread: ReadThread<'_>) -> Option<String> {
         let beats = self.runtime.beats.load(Ordering::Relaxed);
-        self.runtime.asked.notify_one();
-        if std::mem::replace(&mut self.beats, beats) != beats {
+        let is_well = std::mem::replace(&mut self.beats, beats) != beats || self.unasked > 0;
+        if is_well && self.unasked < MAX_UNASKED_CHECKS && self.runtime.is_parked() {
+            self.unasked += 1;
+        } else {
+            self.unasked = 0;
+            self.runtime.asked.notify_one();
+        }
+        if is_well {
             self.without = 0;
             self.cpu_time_before = None;
             return None;
         }
-        // The last heartbeat came at the beginning of the pause before the one that has just ended.
+        // The last sign of life came at the beginning of the pause before the one that has just ended.
         self.without += if self.without == 0 { 2 * checks - 1 } else { checks };
         let mut limit = STALLED_CHECKS;
         let mut detail = String::new();
@@ -290,6 +323,36 @@ mod tests {
         assert_eq!([beats(), beats()], [2, 2]);
         assert!(vitals.ran());
         assert_eq!([beats(), beats()], [3, 3]);
+    }
+
+    #[test]
+    fn a_parked_runtime_is_seldom_woken_and_its_stall_is_found_as_soon_as_any() {
+        let watchdog = Watchdog::default();
+        let pulse = watchdog.watch("idle");
+        let mut record = RuntimeRecord::new(Arc::clone(&pulse.0));
+        let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).build().unwrap();
+        runtime.spawn(pulse.respond());
+        let watched = Arc::clone(&record.runtime);
+        let wait_for_beats = |count| {
+            let begun = std::time::Instant::now();
+            while watched.beats.load(Ordering::Relaxed) != count || !watched.is_parked() {
+                assert!(begun.elapsed() < Duration::from_secs(30), "no heartbeat {count}");
+                std::thread::yield_now();
+            }
+        };
+        wait_for_beats(1);
+        for expected in 1..=MAX_UNASKED_CHECKS {
+            assert_eq!((record.check(1, &|_| None), record.unasked), (None, expected));
+        }
+        assert_eq!(record.check(1, &|_| None), None);
+        wait_for_beats(2);
+        assert_eq!((record.check(1, &|_| None), record.unasked), (None, 1));
+
+        let ((begin, begun), (_end, ended)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel::<()>());
+        runtime.spawn(async move { begin.send(()).map(|()| ended.recv()) });
+        begun.recv().unwrap();
+        assert_eq!(record.check(1, &|_| None), None, "this check asks for a heartbeat");
+        assert_eq!((1..1000).find(|_| record.check(1, &|_| None).is_some()), Some(STALLED_CHECKS));
     }
 
     #[test]
