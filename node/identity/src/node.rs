@@ -9,6 +9,7 @@ use arc_swap::ArcSwap;
 use aws_lc_rs::rand::SystemRandom;
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::timer;
 use rcgen::KeyPair;
 use rustls::sign::CertifiedKey;
 use rustls_pki_types::CertificateDer;
@@ -156,7 +157,7 @@ impl NodeIdentity {
         loop {
             tokio::select! {
                 () = drain.reached(Phase::Cut) => return,
-                () = tokio::time::sleep(RENEW_CHECK) => {}
+                () = timer::next_tick(RENEW_CHECK) => {}
             }
             if !self.is_due(0.5) && !self.is_revoked() {
                 continue;

@@ -29,13 +29,21 @@ const GROUP: usize = 64;
 /// Returns an interval that ticks at multiples of `period` from a process-wide origin, so that a runtime's periodic
 /// tasks wake together. Missed ticks are skipped.
 pub fn every(period: Duration) -> Interval {
+    let mut ticks = interval_at(next_multiple(period).into(), period);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    ticks
+}
+
+/// Sleeps until the next tick of [`every`], which is at most `period` away.
+pub async fn next_tick(period: Duration) {
+    tokio::time::sleep(next_multiple(period).saturating_duration_since(Instant::now())).await;
+}
+
+fn next_multiple(period: Duration) -> Instant {
     static ORIGIN: OnceLock<Instant> = OnceLock::new();
     let origin = *ORIGIN.get_or_init(Instant::now);
     let whole = origin.elapsed().as_nanos() / period.as_nanos().max(1) + 1;
-    let next = origin + period * u32::try_from(whole).unwrap_or(u32::MAX);
-    let mut ticks = interval_at(next.into(), period);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
-    ticks
+    origin + period * u32::try_from(whole).unwrap_or(u32::MAX)
 }
 
 /// Returns the output of `future`, or `None` after `limit`. A future that is ready at once, as most are, needs no

@@ -8,6 +8,7 @@ use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::proxy::ProxyContext;
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::Handover;
+use meshgate_runtime::timer;
 use tracing::warn;
 
 use super::Tasks;
@@ -33,7 +34,7 @@ async fn run(path: PathBuf, proxy: Arc<ProxyContext>, handover: Handover, drain:
                 is_active = !is_active;
                 if is_active { affinities.load(&path) } else { Ok(()) }
             }
-            () = tokio::time::sleep(SAVE_INTERVAL), if is_active => {
+            () = timer::next_tick(SAVE_INTERVAL), if is_active => {
                 let table = proxy.table.load();
                 // The table is empty until a snapshot has arrived.
                 if table.head() != SnapshotId::default() {

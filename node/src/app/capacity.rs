@@ -14,6 +14,7 @@ use meshgate_identity::KeyStore;
 use meshgate_replica::gossip::{MAX_MEMBERS, Members};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::memory::MemoryWatch;
+use meshgate_runtime::timer;
 use meshgate_tunnel::TunnelMetrics;
 use meshgate_wire::{Snapshot, leaf_bytes};
 use prometheus_client::collector::Collector;
@@ -94,7 +95,7 @@ impl Meter {
             set_findings(&leader, &usages);
             measured.send_replace(usages);
             tokio::select! {
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+                () = timer::next_tick(CHECK_INTERVAL) => {}
                 () = drain.reached(Phase::Cut) => return,
             }
         }

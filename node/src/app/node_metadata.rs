@@ -12,13 +12,15 @@ use meshgate_identity::{NodeIdentity, Workloads};
 use meshgate_replica::gossip::{GossipHandle, LeaderClaim, NodeFlags, NodeMetadata, Roles};
 use meshgate_replica::replicate::Applied;
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::timer;
 use tokio::sync::watch;
 
 use super::ready::Ready;
 use crate::admin::{Readiness, short_root};
 
-/// Interval for checking whether all certificates come from the current CA.
-const SETTLED: Duration = Duration::from_secs(1);
+/// The least time between two checks that all certificates come from the current CA. It is below [`POLL_INTERVAL`], so
+/// that every poll checks.
+const SETTLED: Duration = Duration::from_millis(900);
 /// Poll interval for certificates, which change without a notification. A new head, a change of leadership, a report of
 /// the helper and a drain trigger an update at once.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -87,12 +89,13 @@ impl MetadataPublisher {
                 settled_at = Some(Instant::now());
             }
             let mut facts = self.now();
-            let mut look = if facts.ready { POLL_INTERVAL } else { UNREADY_POLL_INTERVAL };
+            let poll_interval = if facts.ready { POLL_INTERVAL } else { UNREADY_POLL_INTERVAL };
+            let mut head_wait = None;
             let pause = self.cluster.head_pause(facts.leader.is_some() || !facts.roles.gateway);
             if let Some((last, at)) = told.as_ref().filter(|(last, at)| last.head != facts.head && at.elapsed() < pause)
             {
                 (facts.head, facts.roots) = (last.head, last.roots.clone());
-                look = look.min(pause.saturating_sub(at.elapsed()));
+                head_wait = Some(pause.saturating_sub(at.elapsed()));
             }
             let draining = facts.draining;
             let drained = draining.then(|| draining_since.get_or_insert_with(Instant::now).elapsed());
@@ -106,7 +109,8 @@ impl MetadataPublisher {
                 Ok(()) = self.applied.changed() => {}
                 Ok(()) = pods.changed() => {}
                 Some(()) = leadership_changed(&mut self.leader) => {}
-                () = tokio::time::sleep(look) => {}
+                () = timer::next_tick(poll_interval) => {}
+                () = tokio::time::sleep(head_wait.unwrap_or_default()), if head_wait.is_some() => {}
                 () = self.drain.reached(Phase::Lead), if !draining => {}
                 () = self.drain.reached(Phase::Cut) => return,
             }

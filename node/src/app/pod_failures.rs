@@ -15,6 +15,7 @@ use meshgate_core::snapshot::{Key, Kind};
 use meshgate_core::table::Table;
 use meshgate_replica::replicate::{BindError, FollowerMap, Followers};
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::timer;
 
 use super::live_report::node_problem;
 
@@ -47,7 +48,7 @@ pub(super) fn entries(failures: &[(Key, String)], limitations: &[(Key, String)])
 pub(super) async fn record(leader: LeaderHandle, followers: Followers, table: Arc<ArcSwap<Table>>, drain: Drain) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(INTERVAL) => {}
+            () = timer::next_tick(INTERVAL) => {}
             () = drain.reached(Phase::Draining) => return,
         }
         if leader.term().is_some() {

@@ -13,6 +13,7 @@ use meshgate_core::intent::Severity;
 use meshgate_identity::{Authorities, MeshCa, OutsideIssuer, RunDir, StepError, TrustReport};
 use meshgate_replica::gossip::Members;
 use meshgate_runtime::drain::{Drain, Phase};
+use meshgate_runtime::timer;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use tracing::{debug, info, warn};
@@ -120,7 +121,7 @@ impl Rotation {
         let mut waits = String::new();
         loop {
             tokio::select! {
-                () = tokio::time::sleep(self.store.poll_interval()) => {}
+                () = timer::next_tick(self.store.poll_interval()) => {}
                 () = drain.reached(Phase::Draining) => return,
             }
             // Not left to the poll, which fails during an outage of the API server. No peer can follow a step then.
