@@ -217,7 +217,7 @@ const CONSTANTS: &[(&str, Unit, &str, &str)] = &[
     ("Time between log lines about one fault", time, "runtime/src/throttle.rs", "INTERVAL"),
     ("Queued spans", count, "dataplane/src/proxy/telemetry/spans.rs", "QUEUE"),
     ("Queued access log lines", count, "dataplane/src/proxy/telemetry/access_log.rs", "QUEUE"),
-    ("Client text in an access log field", size, "dataplane/src/proxy/telemetry/access_log.rs", "MAX_TEXT"),
+    ("Client text in an access log field", size, "dataplane/src/proxy/telemetry/access_log/record.rs", "MAX_TEXT"),
     ("Key set refresh interval", time, "control/src/key_sets/schedule.rs", "REFRESH_INTERVAL"),
     ("Longest delay after a failed key set fetch", time, "control/src/key_sets/schedule.rs", "MAX_RETRY"),
     ("Concurrent key set fetches of one namespace", count, "control/src/key_sets/schedule.rs", "MAX_NAMESPACE_FETCHES"),
