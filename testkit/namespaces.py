@@ -72,6 +72,10 @@ def enter_private_network(mtu: int = 65536) -> None:
         Path("/proc/self/uid_map").write_text(f"0 {user} 1")
         Path("/proc/self/gid_map").write_text(f"0 {group} 1")
     set_loopback_mtu(mtu)
+    _set_loopback_up()
+
+
+def _set_loopback_up() -> None:
     with socket.socket() as control:
         fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sh22x", b"lo", IFF_UP))
 
@@ -104,3 +108,10 @@ def prepare_isolated(folder: Path, program: Path) -> None:
     call("mount", b"proc", b"/proc", b"proc", 0, None)
     os.umask(0o022)
     bind_mount(program, folder / "meshgate")
+
+
+def prepare_for_peers(folder: Path, program: Path) -> None:
+    """Like `prepare_isolated`, for peers on loopback. The meshctl beside the program becomes FOLDER/meshctl."""
+    prepare_isolated(folder, program)
+    bind_mount(program.with_name("meshctl"), folder / "meshctl")
+    _set_loopback_up()

@@ -64,9 +64,7 @@ def main() -> int:
 
 
 def run_isolated(options: argparse.Namespace) -> int:
-    namespaces.prepare_isolated(options.inside, options.bin)
-    namespaces.bind_mount(options.bin.with_name("meshctl"), options.inside / "meshctl")
-    output(["ip", "link", "set", "lo", "up"])
+    namespaces.prepare_for_peers(options.inside, options.bin)
     raise_open_files()
     cache = Path(os.environ.get("MESHGATE_LAB_CACHE") or Path.home() / ".cache/meshgate/conformance")
     results: list[bool] = []

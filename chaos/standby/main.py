@@ -9,7 +9,6 @@ from inpod.main import require_program, require_tools
 from inpod.real_clients import programs
 from standby import reference, two_clusters
 from testkit import Failure, namespaces
-from testkit.process import output
 
 PARTS = ("two-clusters", "nginx")
 DESCRIPTION = """Tests standby backends in private namespaces. Needs root, Go, nginx, nftables, OpenSSL, curl and PyYAML.
@@ -55,9 +54,7 @@ def main() -> int:
 
 
 def run_isolated(options: argparse.Namespace) -> int:
-    namespaces.prepare_isolated(options.inside, options.bin)
-    namespaces.bind_mount(options.bin.with_name("meshctl"), options.inside / "meshctl")
-    output(["ip", "link", "set", "lo", "up"])
+    namespaces.prepare_for_peers(options.inside, options.bin)
     # On a machine without PyYAML, .ci/chart has installed it there.
     os.environ["PYTHONPATH"] = str(Path.home() / ".cache/meshgate/chart/python")
     failed = 0
