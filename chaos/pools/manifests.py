@@ -154,6 +154,7 @@ def everything(folder: Path, authority: Certificate, key_set: str) -> list[Objec
     names = [item["metadata"]["name"] for item in pools()]
     jwt = {"providers": [{"issuer": "test", "audiences": ["ai"], "jwks": {"inline": key_set}}], "forwardToken": False,
            "claimsToHeaders": [{"claim": "sub", "header": "X-User"}, {"claim": "team", "header": "X-Team"}]}
+    authorizer: Object = {"protocol": "GRPC", "backendRef": {"name": "plain-picker", "port": PICKER_PORT}}
     return [
         objects.make("v1", "Namespace", "ai"), objects.make("v1", "Namespace", "other"), objects.gateway_class(),
         objects.gateway("ai/front", listeners), objects.tls_secret("ai/tls", self_signed(folder, HOST)),
@@ -163,8 +164,9 @@ def everything(folder: Path, authority: Certificate, key_set: str) -> list[Objec
         *(route(f"{mode}-jwt", {mode: 1}) for mode in MODES),
         route_policy("jwt", [f"{mode}-jwt" for mode in MODES], jwt=jwt),
         *(route(f"{mode}-authorized", {mode: 1}) for mode in MODES),
-        route_policy("authorized", [f"{mode}-authorized" for mode in MODES],
-                     externalAuth={"protocol": "GRPC", "backendRef": {"name": "plain-picker", "port": PICKER_PORT}}),
+        route_policy("authorized", [f"{mode}-authorized" for mode in MODES], externalAuth=authorizer),
+        *(route(f"{mode}-inspected", {mode: 1}) for mode in MODES),
+        route_policy("inspected", [f"{mode}-inspected" for mode in MODES], externalAuth=authorizer | {"maxBodySize": "512Ki"}),
         route("limited", {"closed": 1}),
         route_policy("limited", ["limited"], maxBodySize=str(BODY_LIMIT)),
         route("weighted", {"closed": 3, "right": 1, "void": 0}),

@@ -23,8 +23,8 @@ def messages(lab: Lab) -> Checks:
     yield "the picker sees both heads and both bodies", partial(picker_sees_all, lab)
     yield "the picker sets and removes headers", partial(header_changes, lab)
     yield "a picker may send all headers back", partial(echoed_headers, lab)
-    yield "the picker rewrites the request's body", partial(rewritten_body, lab, {})
-    yield "the picker rewrites the request's body, and sets its new length", partial(rewritten_body, lab, {"content-length": "12"})
+    yield "the picker rewrites the request's body", partial(rewritten_body, lab, "closed", {})
+    yield "the picker rewrites the request's body, and sets its new length", partial(rewritten_body, lab, "closed", {"content-length": "12"})
     yield "the picker rewrites the response's chunks", partial(rewritten_response, lab)
     for name, picker in ("at once", {}), ("after the body", {"deferred": True}):
         body = partial(body_passes, lab, picker=picker)
@@ -76,10 +76,10 @@ def echoed_headers(lab: Lab) -> None:
             echoed.expect("the response's headers", comparable(echoed.client["headers"]), comparable(plain.client["headers"]))
 
 
-def rewritten_body(lab: Lab, headers: dict[str, str]) -> None:
+def rewritten_body(lab: Lab, route: str, headers: dict[str, str]) -> None:
     body = "another body"
     for is_deferred in False, True:
-        for call in lab.each_way("closed", picker={"body": body, "deferred": is_deferred, "set": headers}):
+        for call in lab.each_way(route, picker={"body": body, "deferred": is_deferred, "set": headers}):
             call.expect_response(200, tokens())
             call.expect("the pod's body", call.pod["body"], {"length": len(body), "sha256": hashlib.sha256(body.encode()).hexdigest()})
             call.expect("its Content-Length", call.pod["headers"].get("content-length"), str(len(body)))
@@ -155,7 +155,7 @@ def websocket(lab: Lab) -> None:
 
 
 def admission(lab: Lab) -> Checks:
-    """the picker sees only admitted requests, and cannot change who sent them"""
+    """the picker sees only admitted requests, and cannot change what was authorized"""
     headers = {"authorization": f"Bearer {lab.issuer.token(aud='ai', sub='ann')}", "x-user": "forged"}
     for mode in MODES:
         yield f"{MODES[mode]}: a rejected client never reaches the picker", partial(rejected, lab, mode)
@@ -165,6 +165,11 @@ def admission(lab: Lab) -> Checks:
         for name, change in CLAIM_CHANGES.items():
             yield (f"{MODES[mode]}: so has one that {name}, if an authorization service has decided it",
                    partial(changed_identity, lab, (mode, "authorized"), {"x-team": "forged"}, change))
+        yield f"{MODES[mode]}: the pod gets the body that an authorization service has inspected", partial(inspected_body, lab, mode)
+        for name in "content-type", "content-encoding":
+            yield f"{MODES[mode]}: a picker that changes the {name} of an inspected body has failed", partial(changed_format, lab, mode, name)
+        yield (f"{MODES[mode]}: a picker rewrites a body that the authorization service has not seen",
+               partial(rewritten_body, lab, f"{mode}-authorized", {}))
         yield f"{MODES[mode]}: a picker cannot set a header that the Gateway denies", partial(denied_header, lab, mode)
     yield "a new policy that denies the picker ends its open streams", partial(denied_picker, lab)
 
@@ -190,6 +195,20 @@ def changed_identity(lab: Lab, route: tuple[str, str], headers: dict[str, str], 
         call.expect_early_failure(mode)
         for pod in call.record["pods"]:
             call.expect("the user and the team", (pod["headers"].get("x-user"), pod["headers"].get("x-team")), ("ann", None))
+
+
+def inspected_body(lab: Lab, mode: str) -> None:
+    for is_chunked in False, True:
+        picker = {"body": "another body", "set": {"content-length": "12"}}
+        for call in lab.each_way(f"{mode}-inspected", picker=picker, size=200_000, chunked=is_chunked):
+            expect_whole_body(call)
+            call.expect("the pod's body", call.pod["body"], call.client["sent"])
+
+
+def changed_format(lab: Lab, mode: str, header: str) -> None:
+    for call in lab.each_way(f"{mode}-inspected", picker={"set": {header: "other"}}):
+        call.expect_early_failure(mode)
+        call.require(all(pod["headers"].get(header) != "other" for pod in call.record["pods"]), "a pod has the header")
 
 
 def denied_header(lab: Lab, mode: str) -> None:

@@ -43,6 +43,11 @@ pub fn chosen_addresses(list: &str) -> Vec<SocketAddr> {
     chosen
 }
 
+/// Whether a pod could read a header as one of the protocol's own, whose names begin with [`DESTINATION`].
+pub fn is_protocol_header(name: &str) -> bool {
+    name.get(..DESTINATION.len()).is_some_and(|start| is_covered(DESTINATION, start))
+}
+
 /// Whether a header frames a message or belongs to one connection.
 pub fn is_transport_header(name: &str) -> bool {
     TRANSPORT_HEADERS.iter().any(|pattern| is_covered(pattern, name))

@@ -14,6 +14,11 @@ impl Table {
         self.services.resource(backend.inference_pool()?)?.picker.as_deref()
     }
 
+    /// Whether any InferencePool has an endpoint picker.
+    pub fn has_endpoint_pickers(&self) -> bool {
+        !self.services.with_picker.is_empty()
+    }
+
     /// A pool's port with just those of the `chosen` addresses that are members, in their order. A member need not be
     /// ready in this table, because the picker may have newer news of it.
     pub fn chosen_members(&self, pool: &BackendTarget, chosen: &[SocketAddr]) -> Option<ServicePort> {

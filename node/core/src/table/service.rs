@@ -35,6 +35,8 @@ pub(super) struct Services {
     node_ips: OnceLock<SharedMap<IpAddr, u32>>,
     /// The Services with a workload that may sleep.
     pub(super) may_sleep: SharedMap<Key, ()>,
+    /// The InferencePools with an endpoint picker.
+    pub(super) with_picker: SharedMap<Key, ()>,
     /// The Services whose traffic waits for endpoints, by namespace.
     pub(super) waiting: AddressClaims<Key, Arc<str>>,
     /// The zones in the labels of Nodes.

@@ -97,6 +97,7 @@ impl Services {
     /// Records whether a Service's traffic waits, and whether its workload may sleep.
     fn index_waiting(&mut self, key: &Key, service: Option<&crate::resource::Service>) {
         self.may_sleep.set(key.clone(), service.and_then(|it| it.sleep).map(drop));
+        self.with_picker.set(key.clone(), service.and_then(|it| it.picker.as_ref()).map(drop));
         let waited = self.waiting.all_of(&key.namespace).binary_search(key).is_ok();
         match service.and_then(|it| it.endpoint_wait) {
             Some(_) if !waited => self.waiting.add(key, [&key.namespace]),

@@ -1,6 +1,7 @@
 //! gRPC support: client deadlines, and local replies in the form that gRPC clients understand. That is a
 //! "Trailers-Only" response for gRPC over HTTP/2, and a trailers frame for gRPC-Web.
 
+pub(crate) mod append_action;
 pub(crate) mod messages;
 mod web;
 

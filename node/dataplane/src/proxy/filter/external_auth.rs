@@ -1,6 +1,7 @@
 //! Asks an authentication service whether a request may pass (an Ingress's `auth-url`, the `ExternalAuth` filter, and a
 //! RoutePolicy's `externalAuth`).
 
+pub(super) mod authorized;
 mod destination;
 mod forward_auth;
 mod grpc;
@@ -9,7 +10,7 @@ mod head;
 mod plain_http;
 mod standard;
 mod variables;
-pub(super) mod verdict;
+mod verdict;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

@@ -32,7 +32,7 @@ mod trailers;
 mod unrouted;
 mod upstream;
 
-pub(crate) use external_auth::verdict::DecidedHeaders;
+pub(crate) use external_auth::authorized::Authorized;
 use http::Response;
 use meshgate_core::admission::{Phase, Run};
 use meshgate_core::session::SessionToken;

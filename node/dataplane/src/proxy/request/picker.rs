@@ -7,18 +7,17 @@ use std::time::Duration;
 use http::HeaderMap;
 use http::header::HOST;
 use http_body::Body as _;
-use meshgate_core::header_name::is_covered;
-use meshgate_core::picker::{DESTINATION, Passage, chosen_addresses, is_reserved_request_header};
+use meshgate_core::picker::{DESTINATION, Passage, chosen_addresses, is_protocol_header, is_reserved_request_header};
 use meshgate_core::resource::EndpointPicker;
 use meshgate_core::snapshot::BackendTarget;
 use meshgate_core::table::{Denial, Endpoint, Table};
 use meshgate_http::relay::Interim;
-use meshgate_runtime::spool::SpooledBody;
+use meshgate_runtime::spool::{Spool, SpooledBody};
 
 use super::buffering;
 use crate::proxy::exchange::Exchange;
 use crate::proxy::exchange::framing::Message;
-use crate::proxy::filter::{DecidedHeaders, FilteredRequest, Routed};
+use crate::proxy::filter::{Authorized, FilteredRequest, Routed};
 use crate::proxy::local_reply::{self, LocalReply};
 use crate::proxy::state::request_origin::AsOrigin as _;
 use crate::proxy::telemetry::backend_log::BackendId;
@@ -36,8 +35,10 @@ const MAX_RETURNED_BYTES: u64 = 2 * MAX_BODY_BYTES;
 struct Decision {
     stream: PickerStream,
     headers: HeaderMap,
-    body: SpooledBody,
-    chosen: Vec<SocketAddr>,
+    /// `None` if the pod must get the client's body.
+    body: Option<SpooledBody>,
+    /// The chosen members in the latest table.
+    members: Vec<Endpoint>,
 }
 
 /// Reads the whole body, asks the picker, and applies its changes. Returns `None` if the picker has failed and the pool
@@ -56,8 +57,8 @@ pub(super) async fn ask(
     remove_destination(&mut request.parts.headers);
     let original = read_body(request, exchange).await?;
     let name = BackendId::of(backend).map(|it| it.to_string()).unwrap_or_default().into();
-    let pool =
-        Pool { local: Arc::clone(local), name, fails_open: picker.fails_open, timeout: patience(request, picker) };
+    let timeout = picker_timeout(request, picker);
+    let pool = Pool { local: Arc::clone(local), name, fails_open: picker.fails_open, timeout };
     let began = local.context().clock.now();
     let deciding = tokio::time::timeout(pool.timeout, decide(request, (backend, picker), original.clone(), &pool));
     let decided = deciding.await.unwrap_or_else(|_| Err(Cause::Timeout.because("it has not decided")));
@@ -65,11 +66,11 @@ pub(super) async fn ask(
         local.context().metrics.pickers.decided(&pool.name, local.context().clock.now().saturating_sub(began));
     }
     let (body, call) = match decided {
-        Ok(Decision { stream, headers, body, chosen }) => {
-            let chosen = usable_members(request, backend, &chosen)?;
+        Ok(Decision { stream, headers, body, members }) => {
+            let chosen = usable_members(request, backend, &members)?;
             request.parts.headers = headers;
             let call = PickerCall::new(pool, stream, chosen);
-            (original.map(|_| body), Some(Box::new(call)))
+            (original.map(|original| body.unwrap_or(original)), Some(Box::new(call)))
         }
         Err(Ending::Responded(reply)) => return Err(*reply),
         Err(failure) => {
@@ -101,7 +102,7 @@ async fn read_body(request: &mut FilteredRequest<'_>, exchange: &Exchange) -> Re
 }
 
 /// How long a picker may be silent. With `FailOpen`, a part of the rule's time must be left for the pod.
-fn patience(request: &FilteredRequest<'_>, picker: &EndpointPicker) -> Duration {
+fn picker_timeout(request: &FilteredRequest<'_>, picker: &EndpointPicker) -> Duration {
     match request.routed.matched.action.timeouts().request.and_then(positive) {
         Some(timeout) if picker.fails_open => (timeout / 2).min(DEFAULT_HEAD_TIMEOUT),
         timeout => timeout.unwrap_or(DEFAULT_HEAD_TIMEOUT),
@@ -125,7 +126,7 @@ async fn decide(
     let is_reserved = |name: &str| {
         is_reserved_request_header(name)
             || view.table.vouches_for_header(&connection.gateway, matched, name)
-            || request.parts.extensions.get::<DecidedHeaders>().is_some_and(|it| it.covers(name))
+            || Authorized::covers_header(request.parts, name)
     };
     let body = body.filter(|body| body.length() > 0);
     let mut passage = Passage::new(body.is_some());
@@ -133,15 +134,18 @@ async fn decide(
     passage.send_end();
     let question = Question { local, view, connection, pseudo: &pseudo, headers: sent, body };
     let mut stream = PickerStream::open(picker, question, pool.timeout).await?;
-    let (mut headers, mut body) = (HeaderMap::new(), buffering::new_spool(request));
+    let mut headers = HeaderMap::new();
+    // Pickers encode JSON anew, so a different body does not show that the picker means to change anything.
+    let mut body = (!Authorized::covers_body(request.parts)).then(|| buffering::new_spool(request));
     while !passage.is_complete() {
         match stream.next(&mut passage).await {
             Ok(Returned::Headers(changes)) => headers = headers::changed((&pseudo, sent), &changes, is_reserved)?,
-            Ok(Returned::Chunk(chunk)) if body.length() + chunk.body.len() as u64 > MAX_RETURNED_BYTES => {
-                return Err(Cause::InvalidReply.because("it returns too long a body"));
-            }
             Ok(Returned::Chunk(chunk)) => {
-                let appended = buffering::append(&mut body, &chunk.body, matched.route).await;
+                let Some(body) = &mut body else { continue };
+                if body.length() + chunk.body.len() as u64 > MAX_RETURNED_BYTES {
+                    return Err(Cause::InvalidReply.because("it returns too long a body"));
+                }
+                let appended = buffering::append(body, &chunk.body, matched.route).await;
                 appended.map_err(|reply| Ending::Responded(Box::new(reply)))?;
             }
             Err(Ending::Closed) => return Err(Cause::Broken.because("it has ended the call without a decision")),
@@ -150,31 +154,33 @@ async fn decide(
     }
     let list = stream.take_destination().or_else(|| Some(headers.get(DESTINATION)?.to_str().ok()?.to_owned()));
     let list = list.unwrap_or_default();
-    let chosen = chosen_addresses(&list);
     // A picker may have queued the request until a pod came, so the latest table counts.
-    if local.view().table.chosen_members(backend, &chosen).is_none_or(|members| members.endpoints.is_empty()) {
+    let members = local.view().table.chosen_members(backend, &chosen_addresses(&list));
+    let members = members.map(|port| port.endpoints).unwrap_or_default();
+    if members.is_empty() {
         return Err(Cause::NoMember.because(format!("it has chosen no member of the pool, but \"{list:.200}\"")));
     }
     remove_destination(&mut headers);
     if !connection.gateway_admits_changes(&view.table, request.parts, request.routed.canonical, &headers) {
         return Err(Cause::ForbiddenChange.because("a policy of the Gateway denies the request with its headers"));
     }
-    Ok(Decision { stream, headers, body: body.finish(), chosen })
+    Ok(Decision { stream, headers, body: body.map(Spool::finish), members })
 }
 
-/// The `chosen` members that admit the request without the picker's headers, which must not open an endpoint to a client.
+/// The chosen `members` that admit the request without the picker's headers, which must not open an endpoint to a client.
 /// Those that fail the rule's health check come last.
 fn usable_members(
     request: &FilteredRequest<'_>,
     backend: &BackendTarget,
-    chosen: &[SocketAddr],
+    members: &[Endpoint],
 ) -> Result<Vec<SocketAddr>, LocalReply> {
     let Routed { local, matched, .. } = request.routed;
     let latest = local.view();
-    let members = latest.table.chosen_members(backend, chosen).map(|it| it.endpoints).unwrap_or_default();
-    check_policies(request, &latest.table, &members)?;
     let admitting = members.iter().filter(|member| denial(request, &latest.table, member).is_none());
     let mut usable = Vec::from_iter(admitting.map(|member| member.address));
+    if usable.is_empty() {
+        check_policies(request, &latest.table, members)?;
+    }
     if let BackendTarget::Service { service, port } = backend
         && let Some(unhealthy) =
             local.context().policies.health.unhealthy(service, *port, matched.route.kind, matched.action)
@@ -186,8 +192,7 @@ fn usable_members(
 
 /// Removes the protocol's own headers, which only the picker may set and no pod gets.
 fn remove_destination(headers: &mut HeaderMap) {
-    let pattern = format!("{DESTINATION}*");
-    for name in Vec::from_iter(headers.keys().filter(|name| is_covered(&pattern, name.as_str())).cloned()) {
+    for name in Vec::from_iter(headers.keys().filter(|name| is_protocol_header(name.as_str())).cloned()) {
         headers.remove(name);
     }
 }

@@ -13,8 +13,9 @@ use meshgate_core::snapshot::{BackendTarget, ExternalAuth, StandardAuth};
 use meshgate_proto::ext_authz as pb;
 use prost::Message;
 
-use super::grpc_fields::{self as fields, ADD_IF_ABSENT, OVERWRITE_IF_EXISTS, OVERWRITE_IF_EXISTS_OR_ADD};
+use super::grpc_fields as fields;
 use super::verdict::{Admission, Verdict};
+use crate::proxy::exchange::grpc::append_action::{ADD_IF_ABSENT, OVERWRITE_IF_EXISTS, OVERWRITE_IF_EXISTS_OR_ADD};
 use crate::proxy::exchange::grpc::{GrpcProtocol, messages};
 use crate::proxy::filter::{FilteredRequest, Routed};
 use crate::proxy::upstream::subrequest::FullResponse;

@@ -69,11 +69,6 @@ pub(super) struct HeaderOption {
     pub append_action: i32,
 }
 
-/// The values of [`HeaderOption::append_action`]. The default, 0, leaves the decision to the field `append`.
-pub(super) const ADD_IF_ABSENT: i32 = 1;
-pub(super) const OVERWRITE_IF_EXISTS_OR_ADD: i32 = 2;
-pub(super) const OVERWRITE_IF_EXISTS: i32 = 3;
-
 #[derive(Message)]
 pub(super) struct QueryParameter {
     #[prost(string, tag = "1")]

@@ -12,6 +12,7 @@ use meshgate_core::snapshot::{AuthProtocol, ExternalAuth, StandardAuth};
 use meshgate_http::BodyFailure;
 use meshgate_http::replay::Replay;
 
+use super::authorized::Authorized;
 use super::verdict::{Admission, Verdict, remove_headers};
 use super::{grpc, plain_http, subrequest};
 use crate::proxy::exchange::client_body::ClientBody;
@@ -84,6 +85,7 @@ async fn buffer_body(request: &mut FilteredRequest<'_>, max_size: u32) -> Result
     if body.is_end_stream() {
         return Ok(Bytes::new());
     }
+    Authorized::add_body(request);
     let reading = tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, max_size as usize).collect());
     let collected = reading.await.map_err(|_| local_reply::CLIENT_SLOW)?.map_err(|error| {
         if error.is::<LengthLimitError>() {

@@ -6,6 +6,7 @@ use meshgate_core::filter::modifiable;
 use meshgate_core::header_name::is_covered;
 use meshgate_core::sanitize;
 
+use super::authorized::Authorized;
 use crate::proxy::exchange::grpc::GrpcProtocol;
 use crate::proxy::filter::FilteredRequest;
 use crate::proxy::local_reply::{self, LocalReply};
@@ -42,17 +43,6 @@ pub(super) struct Admission {
     pub updates_for_client: HeaderMap,
     /// Query parameters that replace those of the client.
     pub set_parameters: Vec<(String, String)>,
-}
-
-/// The extension of a request whose headers authorization services have set or removed. A name may end with `*`.
-#[derive(Clone, Default)]
-pub(crate) struct DecidedHeaders(Vec<String>);
-
-impl DecidedHeaders {
-    /// Whether a backend could read a header as one of them.
-    pub(crate) fn covers(&self, name: &str) -> bool {
-        self.0.iter().any(|decided| is_covered(decided, name))
-    }
 }
 
 impl Verdict {
@@ -99,8 +89,7 @@ fn admit(admission: Admission, request: &mut FilteredRequest<'_>) {
         headers.append(name, value.clone());
     }
     if !(set.is_empty() && append.is_empty() && remove.is_empty()) {
-        let decided = set.keys().chain(append.keys()).map(HeaderName::to_string).chain(remove);
-        request.parts.extensions.get_or_insert_default::<DecidedHeaders>().0.extend(decided);
+        Authorized::add_headers(request, set.keys().chain(append.keys()).map(HeaderName::to_string).chain(remove));
     }
     if !drops_consumed {
         set.keys().for_each(|name| request.keep_header(name));

@@ -6,11 +6,8 @@ use meshgate_core::sanitize::{self, HEADER_LINES};
 
 use super::messages::{HeaderMutation, ImmediateResponse, PseudoHeaders};
 use super::{Cause, Ending};
+use crate::proxy::exchange::grpc::append_action::{ADD_IF_ABSENT, OVERWRITE_IF_EXISTS};
 use crate::proxy::local_reply::{LocalReply, PICKER_RESPONSE};
-
-/// Values of `append_action`. With any other, the field `append` decides.
-const ADD_IF_ABSENT: i32 = 1;
-const OVERWRITE_IF_EXISTS: i32 = 3;
 
 /// Returns `sent` with the picker's changes. Pickers repeat the headers that they got, so only a different value counts as
 /// a change. `Content-Length` follows from the body, whatever the picker says.
