@@ -137,6 +137,11 @@ impl Membership {
         self.rounds >= self.disturbed + CALM_AFTER
     }
 
+    /// Whether this peer is calm, and begins all of its exchanges itself.
+    pub(super) fn may_rest(&self) -> bool {
+        self.has_neighbors() && self.is_calm()
+    }
+
     /// The number of rounds until the next one that has anything to do.
     pub(super) fn rounds_to_sleep(&self) -> u32 {
         self.neighbors.as_ref().filter(|_| self.is_calm()).map_or(1, Neighbors::calm_rounds)

@@ -20,6 +20,7 @@ mod metrics;
 mod neighbors;
 mod pace;
 mod reader;
+mod rest;
 mod round_timer;
 mod rounds;
 mod runner;

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use chitchat::{Chitchat, ChitchatId, Heartbeat};
+use chitchat::{Chitchat, ChitchatId, Heartbeat, NodeState};
 use tokio::time::Instant;
 
 use super::directory::{Directory, Status};
@@ -22,6 +22,8 @@ pub(super) struct Reader {
 struct State {
     /// The values last seen, whether or not they verified.
     values: Option<Signed>,
+    /// The versions of the state that had them. chitchat raises one whenever it changes a value.
+    versions: Option<(u64, u64)>,
     serial: u64,
     heartbeat: Heartbeat,
     /// When that heartbeat was first seen.
@@ -44,10 +46,18 @@ impl Reader {
         self.states.retain(|id, _| chitchat.node_states().contains_key(id));
         for (id, held) in chitchat.node_states() {
             let heartbeat = held.heartbeat();
-            let state =
-                self.states.entry(id.clone()).or_insert(State { values: None, serial: 0, heartbeat, heard: now });
+            let state = self.states.entry(id.clone()).or_insert(State {
+                values: None,
+                versions: None,
+                serial: 0,
+                heartbeat,
+                heard: now,
+            });
             if std::mem::replace(&mut state.heartbeat, heartbeat) != heartbeat {
                 state.heard = now;
+            }
+            if state.versions.replace(held.monotonic_property()) == Some(held.monotonic_property()) {
+                continue;
             }
             let (Some(metadata), Some(certificate)) = (held.get(METADATA_KEY), held.get(CERTIFICATE_KEY)) else {
                 continue;
@@ -75,7 +85,9 @@ impl Reader {
     /// member that invented thousands of keys would starve the others.
     fn drop_surplus(&self, chitchat: &mut Chitchat) {
         let own = chitchat.self_chitchat_id();
-        let others = chitchat.node_states().iter().filter(|(id, _)| *id != own);
+        let has_changed =
+            |id, held: &NodeState| self.states.get(id).is_none_or(|it| it.versions != Some(held.monotonic_property()));
+        let others = chitchat.node_states().iter().filter(|(id, held)| *id != own && has_changed(*id, held));
         let known = |key: &str| key == METADATA_KEY || key == CERTIFICATE_KEY;
         let bloated = others.filter(|(_, state)| state.key_values_including_deleted().any(|(key, _)| !known(key)));
         let bloated: Vec<ChitchatId> = bloated.map(|(id, _)| id.clone()).collect();

@@ -79,6 +79,11 @@ impl Rounds {
         self.budget.lock().pushes.extend(peers);
     }
 
+    /// Whether chitchat has yet to begin an exchange for a push.
+    pub(super) fn has_pushes(&self) -> bool {
+        !self.budget.lock().pushes.is_empty()
+    }
+
     /// Records the addresses of the live members.
     pub(super) fn set_live(&self, live: impl Iterator<Item = SocketAddr>) {
         let mut budget = self.budget.lock();

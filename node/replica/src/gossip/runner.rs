@@ -99,6 +99,8 @@ impl GossipRunner {
             }
             self.generation = now_ms().max(self.generation + 1);
             let Err(end) = self.run_incarnation(&drain).await;
+            // A resting task would not notice that its handle is gone.
+            self.transport.rest.end();
             let reason = match end {
                 IncarnationEnd::Drained => return,
                 IncarnationEnd::Replaced => continue,
@@ -172,6 +174,7 @@ impl GossipRunner {
             if is_round {
                 let now = Instant::now();
                 self.exchange(&handle, &membership.round(timer.advance(now), now));
+                self.transport.rest.round(membership.may_rest());
             }
             for (to, message) in membership.take_messages() {
                 self.transport.send(to, message.into_bytes());
@@ -181,6 +184,7 @@ impl GossipRunner {
 
     /// Ends an incarnation. A replaced one first keeps sending heartbeats for [`OVERLAP`], with its last metadata.
     async fn stop(&self, handle: ChitchatHandle, end: IncarnationEnd, drain: &Drain) -> IncarnationEnd {
+        self.transport.rest.end();
         tokio::select! {
             () = tokio::time::sleep(OVERLAP) => {}
             () = self.handover.active() => {}

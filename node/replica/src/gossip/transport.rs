@@ -14,6 +14,7 @@ use tokio::sync::{Mutex, OwnedMutexGuard};
 use super::admission::MemberAdmission;
 use super::messages::SyncMessage;
 use super::metrics::GossipMetrics;
+use super::rest::Rest;
 use super::rounds::Rounds;
 
 /// The largest message that chitchat is designed to send.
@@ -34,6 +35,7 @@ pub(super) struct Channels {
     events: Sender<Event>,
     pub(super) admission: MemberAdmission,
     pub(super) rounds: Rounds,
+    pub(super) rest: Rest,
     metrics: GossipMetrics,
 }
 
@@ -46,7 +48,8 @@ impl Channels {
         metrics: GossipMetrics,
     ) -> Self {
         let incoming = Arc::new(Mutex::new(incoming));
-        Channels { outgoing, incoming, events, admission: MemberAdmission::default(), rounds, metrics }
+        let admission = MemberAdmission::default();
+        Channels { outgoing, incoming, events, admission, rounds, rest: Rest::default(), metrics }
     }
 
     /// Never waits, because that would block chitchat's loop. The next round makes up for a dropped message.
@@ -95,13 +98,36 @@ impl Channels {
 #[async_trait]
 impl Transport for Channels {
     async fn open(&self, _: SocketAddr) -> anyhow::Result<Box<dyn Socket>> {
-        Ok(Box::new(GossipSocket { incoming: self.incoming.clone().lock_owned().await, channels: self.clone() }))
+        let incoming = self.incoming.clone().lock_owned().await;
+        Ok(Box::new(GossipSocket { channels: self.clone(), incoming, received: None }))
     }
 }
 
 struct GossipSocket {
     channels: Channels,
     incoming: OwnedMutexGuard<Receiver<(SocketAddr, NodeName, Bytes)>>,
+    /// The message that has ended a [rest](super::rest).
+    received: Option<(SocketAddr, NodeName, Bytes)>,
+}
+
+impl GossipSocket {
+    /// Holds chitchat's loop until it has work.
+    async fn rest(&mut self) {
+        if self.received.is_none() {
+            tokio::select! {
+                biased;
+                () = self.channels.rest.wait(|| self.channels.rounds.has_pushes()) => {}
+                message = self.incoming.recv() => self.received = message,
+            }
+        }
+    }
+
+    async fn next_message(&mut self) -> Option<(SocketAddr, NodeName, Bytes)> {
+        match self.received.take() {
+            None => self.incoming.recv().await,
+            received => received,
+        }
+    }
 }
 
 #[async_trait]
@@ -110,11 +136,12 @@ impl Socket for GossipSocket {
         if let Some(to) = self.channels.rounds.destination(to, &message) {
             self.channels.send(to, self.channels.admission.filter_outgoing(to, message.serialize_to_vec()));
         }
+        self.rest().await;
         Ok(())
     }
 
     async fn recv(&mut self) -> anyhow::Result<(SocketAddr, ChitchatMessage)> {
-        while let Some((from, node, bytes)) = self.incoming.recv().await {
+        while let Some((from, node, bytes)) = self.next_message().await {
             if let Some(message) = self.channels.receive(from, &node, &bytes) {
                 return Ok((from, message));
             }
