@@ -50,7 +50,9 @@ impl Readiness for Ready {
 
 impl Ready {
     fn now<'a>(&self, live: &'a LiveReport) -> ReadinessInputs<'a> {
-        let members = self.members.borrow().clone();
+        let caught_up = self.caught_up.load(Ordering::Relaxed);
+        // The members no longer matter then, and this runs every second.
+        let members = if caught_up { Arc::default() } else { self.members.borrow().clone() };
         let others: Vec<_> = members.alive().filter(|member| member.facts.node != self.node).collect();
         let head_of = |node: &NodeName| {
             let of_node = others.iter().filter(|member| member.facts.node == *node);
@@ -59,7 +61,7 @@ impl Ready {
         let leader = members.leader().map(|claim| claim.node);
         ReadinessInputs {
             serving: self.drain.phase() == Phase::Serving,
-            caught_up: self.caught_up.load(Ordering::Relaxed),
+            caught_up,
             since: self.started.elapsed(),
             applied: self.applied.borrow().as_ref().map(|applied| applied.id()),
             live,
