@@ -18,6 +18,9 @@ use super::packing::{self, Base};
 const MAX_RECENT: usize = 8;
 /// Maximum merged deltas that are kept for further followers. After a failover, most followers have one of a few versions.
 const MAX_MERGED: usize = 8;
+/// A merged delta of at least this size also serves followers at later versions. Many followers that have fallen behind
+/// would otherwise each cost a large compression, and make the sender slower still.
+const SHARED_BYTES: usize = 256 * 1024;
 /// How long a merged delta serves further followers. It is short, because a later commit may remove what crashes them.
 const REUSE_FOR: Duration = Duration::from_secs(1);
 /// Maximum memory for the keys of the logged commits.
@@ -95,6 +98,32 @@ struct Commits {
     too_old: Option<SnapshotId>,
 }
 
+impl Commits {
+    /// The index of the commit that follows a version.
+    fn after(&self, version: SnapshotId) -> Option<usize> {
+        self.keys.binary_search_by_key(&version, |commit| commit.base).ok()
+    }
+
+    /// The index of the commit that has made a version.
+    fn up_to(&self, version: SnapshotId) -> Option<usize> {
+        self.keys.binary_search_by_key(&version, |commit| commit.head).ok()
+    }
+
+    /// Whether a merged delta should go to a follower that has `held`. It has the last value of every key that its commits
+    /// have changed, so it fits each version among them. The follower must lack at least half of the commits.
+    fn serves(&self, merged: &Delta, held: SnapshotId) -> bool {
+        let Commit { base, head, .. } = &*merged.commit;
+        if *base == held || merged.bytes < SHARED_BYTES {
+            return *base == held;
+        }
+        let (Some(first), Some(lacked), Some(last)) = (self.after(*base), self.after(held), self.up_to(head.id()))
+        else {
+            return false;
+        };
+        (first..=first.midpoint(last)).contains(&lacked)
+    }
+}
+
 /// The log. The replica writes it, and the sessions of the followers read it.
 #[derive(Debug, Default)]
 pub(super) struct DeltaLog(Mutex<Commits>);
@@ -133,22 +162,23 @@ impl DeltaLog {
     }
 
     /// One delta from `held` to the state of `head` and `snapshot`, or to a slightly earlier one if another follower has
-    /// just needed that. Returns `None` if the commits in between are not all logged, or change too much.
+    /// just needed that. Its base may then also be earlier than `held`, which must replace it in the frame. Returns `None`
+    /// if the commits in between are not all logged, or change too much.
     pub(super) fn since(&self, held: SnapshotId, head: &SignedHeader, snapshot: &Snapshot) -> Option<Arc<Delta>> {
         let keys: BTreeSet<Key> = {
             let log = self.0.lock();
-            let last = log.recent.iter().filter(|delta| delta.commit.head.id() == head.id());
+            let last =
+                log.recent.iter().filter(|delta| (delta.commit.base, delta.commit.head.id()) == (held, head.id()));
             let merged = log.merged.iter().filter(|(_, made)| made.elapsed() < REUSE_FOR).map(|(delta, _)| delta);
-            let fits = |delta: &&Arc<Delta>| delta.commit.base == held && delta.has_signer_of(head);
-            if let Some(kept) = last.chain(merged).find(fits) {
+            let merged = merged.filter(|delta| log.serves(delta, held));
+            if let Some(kept) = last.chain(merged).find(|delta| delta.has_signer_of(head)) {
                 return Some(Arc::clone(kept));
             }
             if Some(held) <= log.too_old {
                 return None;
             }
-            let first = log.keys.binary_search_by_key(&held, |commit| commit.base).ok()?;
-            let last =
-                log.keys.binary_search_by_key(&head.id(), |commit| commit.head).ok().filter(|it| *it >= first)?;
+            let first = log.after(held)?;
+            let last = log.up_to(head.id()).filter(|it| *it >= first)?;
             log.keys.range(first..=last).flat_map(|commit| commit.keys.iter().cloned()).collect()
         };
         let current = |key: Key| LeafChange { value: snapshot.get(&key).map(|leaf| leaf.value.clone()), key };
@@ -241,6 +271,23 @@ mod tests {
         assert!(Arc::ptr_eq(&since(3), &since(3)));
         (0..19).for_each(|held| assert_eq!(since(held).commit.base.rev, held));
         assert_eq!(history.log.0.lock().merged.len(), MAX_MERGED);
+    }
+
+    #[test]
+    fn a_large_merged_delta_serves_the_first_half_of_its_versions() {
+        let mut history = History::default();
+        // Later commits delete some keys, and write others again.
+        (0..20).for_each(|rev| history.commit([rev % 16], if rev == 17 { 0 } else { SHARED_BYTES / 10 }, WHOLE));
+        let now = history.states.last().unwrap();
+        let since = |held| history.log.since(head(held, 1).id(), &head(20, 1), now).unwrap();
+        let shared = since(1);
+        // However slow this test is, the delta is still fresh.
+        history.log.0.lock().merged[0].1 += Duration::from_secs(3600);
+        for held in 1..=10 {
+            assert!(Arc::ptr_eq(&since(held), &shared), "{held}");
+            assert!(history.states[held as usize - 1].apply(&shared.commit.changes) == *now);
+        }
+        assert_eq!([11, 0].map(|held| since(held).commit.base.rev), [11, 0]);
     }
 
     /// With 1,000 nodes, ten pods are replaced each second. That makes ten commits, each with two pods and four slices.

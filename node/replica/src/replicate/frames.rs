@@ -118,9 +118,9 @@ fn response(message: Response) -> pb::SyncResponse {
     pb::SyncResponse { message: Some(message) }
 }
 
-/// Encodes a delta.
-pub(super) fn delta(commit: &Commit) -> pb::SyncResponse {
-    response(Response::Delta(commit.to_proto()))
+/// Encodes a delta for a follower that has `held`.
+pub(super) fn delta(commit: &Commit, held: SnapshotId) -> pb::SyncResponse {
+    response(Response::Delta(pb::Delta { base: Some(head_id_to_proto(held)), ..commit.to_proto() }))
 }
 
 /// Encodes the start of a full snapshot.

@@ -10,6 +10,7 @@ use meshgate_core::replica::{FollowerState, Joined, Serve};
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
+use meshgate_wire::head_id_to_proto;
 use pb::sync_request::Message;
 use prost::Message as _;
 use tokio::sync::{Notify, mpsc};
@@ -117,7 +118,7 @@ impl SyncSession {
             let delta =
                 now.filter(|_| next == Serve::Delta).and_then(|now| self.delta(serving.sent(), &now, is_current));
             if let Some(delta) = delta
-                && let Some(sent) = self.send_delta(delta, &mut tick).await?
+                && let Some(sent) = self.send_delta(delta, serving.sent(), &mut tick).await?
             {
                 serving.has(sent);
                 tick.reset();
@@ -148,17 +149,22 @@ impl SyncSession {
     }
 
     /// Returns the version that was sent, or `None` if the delta is too large for the follower.
-    async fn send_delta(&self, delta: Arc<Delta>, tick: &mut Interval) -> Result<Option<SnapshotId>, FollowerGone> {
+    async fn send_delta(
+        &self,
+        delta: Arc<Delta>,
+        held: SnapshotId,
+        tick: &mut Interval,
+    ) -> Result<Option<SnapshotId>, FollowerGone> {
         let (head, bytes, can_unpack) = (delta.commit.head.id(), delta.bytes, self.can_unpack);
         if !can_unpack && bytes > MAX_PLAIN_BYTES {
             return Ok(None);
         }
         let (mut frames, turn) = if bytes < LARGE_DELTA {
-            (delta_frames(&delta, can_unpack), None)
+            (delta_frames(&delta, held, can_unpack), None)
         } else {
             let permits = u32::try_from(bytes.div_ceil(MAX_PLAIN_BYTES)).unwrap_or(u32::MAX);
             let turn = self.with_keep_alive(tick, self.shared.large_deltas.acquire_many(permits)).await?;
-            let encoding = tokio::task::spawn_blocking(move || delta_frames(&delta, can_unpack));
+            let encoding = tokio::task::spawn_blocking(move || delta_frames(&delta, held, can_unpack));
             (self.with_keep_alive(tick, encoding).await?.map_err(|_| FollowerGone)?, Some(turn))
         };
         if frames.is_empty() {
@@ -253,10 +259,11 @@ impl SyncSession {
 }
 
 /// The frames of a delta. There are none if it is too large for the follower.
-fn delta_frames(delta: &Delta, can_unpack: bool) -> Vec<pb::FollowResponse> {
+fn delta_frames(delta: &Delta, held: SnapshotId, can_unpack: bool) -> Vec<pb::FollowResponse> {
     let Some(mut packed) = can_unpack.then(|| delta.packed()).flatten() else {
-        return Vec::from_iter((delta.bytes <= MAX_PLAIN_BYTES).then(|| frames::delta(&delta.commit).into()));
+        return Vec::from_iter((delta.bytes <= MAX_PLAIN_BYTES).then(|| frames::delta(&delta.commit, held).into()));
     };
+    packed.base = Some(head_id_to_proto(held));
     let mut frames = Vec::new();
     if packed.values.len() > PART_BYTES {
         // The follower knows from the signed head that the chunks are progress.
