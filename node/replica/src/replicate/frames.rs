@@ -221,7 +221,7 @@ mod tests {
         let signed = signed.unwrap();
         let gone = meshgate_wire::LeafChange { key: Key::new(Kind::Service, "shop", "gone"), value: None };
         let commit = Commit { head: signed.clone(), base: SnapshotId { epoch: 2, rev: 9 }, changes: vec![gone] };
-        read("delta", &delta(&commit));
+        read("delta", &delta(&commit, commit.base));
         read("start", &start(&signed, 5, 678));
         read("chunk", &chunk(Bytes::from_static(b"part")));
         read("end", &end());

@@ -171,6 +171,38 @@ async fn a_slow_follower_gets_one_merged_delta() {
     assert!((deltas.len() as u64) < COMMITS && deltas.iter().any(|revs| *revs > 5), "not merged: {deltas:?}");
 }
 
+/// They come within a second, so the later ones get the delta that was merged for the first.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn followers_at_different_versions_each_catch_up_with_one_large_delta() {
+    let dir = tempdir().unwrap();
+    let leader = Peer::start("a", dir.path()).await;
+    let followers = [(1, Peer::start("b", dir.path()).await), (3, Peer::start("c", dir.path()).await)];
+    let mut history = Leader::new(1);
+    for rev in 1..=20 {
+        let commit = history.commit(vec![put(&format!("s{rev}"), 20_000)]);
+        for (_, follower) in followers.iter().filter(|(last, _)| rev <= *last) {
+            follower.handles.commits.send(commit.clone()).await.unwrap();
+            follower.reaches(history.id).await;
+        }
+        leader.handles.commits.send(commit).await.unwrap();
+    }
+    leader.reaches(history.id).await;
+    for (_, follower) in &followers {
+        follower.see(Some("a"), vec![leader.info(history.id)]);
+        follower.reaches(history.id).await;
+    }
+    let held = SnapshotId { rev: 4, ..history.id };
+    let mut released = follow_by_hand("released", &leader, held).await;
+    let delta = loop {
+        let frame = tokio::time::timeout(WAIT, released.message()).await.unwrap().unwrap().unwrap();
+        if let Some(pb::sync_response::Message::Delta(delta)) = frame.message {
+            break meshgate_wire::Commit::from_proto(delta).unwrap();
+        }
+    };
+    assert_eq!((delta.base, delta.head.id()), (held, history.id));
+    leader.shows("meshgate_config_sent_total{kind=\"delta\"} 3").await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_thousand_followers_get_an_edit() {
     // Raises the limit of open files.
