@@ -348,7 +348,8 @@ mod tests {
         wait_for_beats(2);
         assert_eq!((record.check(1, &|_| None), record.unasked), (None, 1));
 
-        let ((begin, begun), (_end, ended)) = (std::sync::mpsc::channel(), std::sync::mpsc::channel::<()>());
+        let (begin, begun) = std::sync::mpsc::sync_channel(1);
+        let (_end, ended) = std::sync::mpsc::sync_channel::<()>(1);
         runtime.spawn(async move { begin.send(()).map(|()| ended.recv()) });
         begun.recv().unwrap();
         assert_eq!(record.check(1, &|_| None), None, "this check asks for a heartbeat");

@@ -28,7 +28,7 @@ fn type_name(rust_type: &str) -> String {
 #[test]
 fn the_page_describes_every_field() {
     let code = ["access_log/record.rs", "access_log.rs"]
-        .map(|file| source::read(&format!("node/dataplane/src/proxy/telemetry/{file}")))
+        .map(|file| source::read(format!("node/dataplane/src/proxy/telemetry/{file}")))
         .concat();
     let structs = ["struct Record {", "struct LogOutcome {", "struct Line {"];
     let fields = structs.into_iter().flat_map(|opening| source::members(&code, opening));

@@ -76,7 +76,7 @@ impl Services {
                 }
                 Some(Resource::Service(service)) => {
                     next.change(key, |entry| entry.service = Some(Arc::clone(service)));
-                    next.index_waiting(key, Some(service));
+                    next.index_features(key, Some(service));
                     dirty.insert(key.clone());
                 }
                 Some(_) => {}
@@ -84,7 +84,7 @@ impl Services {
                 None if next.entries.get(key).is_none() => {}
                 None => {
                     next.change(key, |entry| entry.service = None);
-                    next.index_waiting(key, None);
+                    next.index_features(key, None);
                     dirty.insert(key.clone());
                 }
             }
@@ -94,8 +94,8 @@ impl Services {
         (next, listed + sorted)
     }
 
-    /// Records whether a Service's traffic waits, and whether its workload may sleep.
-    fn index_waiting(&mut self, key: &Key, service: Option<&crate::resource::Service>) {
+    /// Records whether a Service's traffic waits, whether its workload may sleep, and whether it has an endpoint picker.
+    fn index_features(&mut self, key: &Key, service: Option<&crate::resource::Service>) {
         self.may_sleep.set(key.clone(), service.and_then(|it| it.sleep).map(drop));
         self.with_picker.set(key.clone(), service.and_then(|it| it.picker.as_ref()).map(drop));
         let waited = self.waiting.all_of(&key.namespace).binary_search(key).is_ok();
