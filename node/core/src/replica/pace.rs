@@ -7,6 +7,9 @@ const INTERVAL_EACH: Duration = Duration::from_micros(100);
 const MAX_INTERVAL: Duration = Duration::from_millis(500);
 /// After a quiet time, this many commits may follow each other without a pause.
 const BURST: u32 = 4;
+/// How long a mesh must have been smaller before the pace quickens. An overloaded mesh loses followers and members, and
+/// more commits would keep them from coming back.
+const SHRINK_DELAY: Duration = Duration::from_secs(120);
 
 /// The average time between two commits, at the least, in a mesh of this many peers.
 pub fn commit_interval(peers: usize) -> Duration {
@@ -19,12 +22,17 @@ pub struct CommitPace {
     /// The time at which the bucket is full again.
     full_at: Option<Instant>,
     interval: Duration,
+    /// When the mesh was last large enough for `interval`.
+    confirmed_at: Option<Instant>,
 }
 
 impl CommitPace {
     /// Records a commit to a mesh of this many peers.
     pub fn record(&mut self, peers: usize, now: Instant) {
-        self.interval = commit_interval(peers);
+        let interval = commit_interval(peers);
+        if interval >= self.interval || self.confirmed_at.is_none_or(|at| now >= at + SHRINK_DELAY) {
+            (self.interval, self.confirmed_at) = (interval, Some(now));
+        }
         self.full_at = Some(self.full_at.map_or(now, |at| at.max(now)) + self.interval);
     }
 
@@ -58,5 +66,14 @@ mod tests {
                 now += MAX_INTERVAL * BURST;
             }
         }
+    }
+
+    #[test]
+    fn a_mesh_that_loses_peers_keeps_its_pace_for_a_while() {
+        let (mut pace, mut now) = (CommitPace::default(), Instant::now());
+        pauses(&mut pace, 5000, &mut now);
+        assert_eq!(pauses(&mut pace, 1000, &mut now), [500; 6]);
+        now += SHRINK_DELAY;
+        assert_eq!(pauses(&mut pace, 1000, &mut now), [0, 0, 0, 0, 100, 100]);
     }
 }
