@@ -18,9 +18,9 @@ use super::packing::{self, Base};
 const MAX_RECENT: usize = 8;
 /// Maximum merged deltas that are kept for further followers. After a failover, most followers have one of a few versions.
 const MAX_MERGED: usize = 8;
-/// A merged delta of at least this size also serves followers at later versions. Many followers that have fallen behind
-/// would otherwise each cost a large compression, and make the sender slower still.
-const SHARED_BYTES: usize = 256 * 1024;
+/// From this size on, a delta is costly to compress and to send, so only a few followers get one at a time. A merged delta
+/// then also serves followers at later versions, who would otherwise each cost a compression.
+pub(super) const LARGE_DELTA: usize = 256 * 1024;
 /// How long a merged delta serves further followers. It is short, because a later commit may remove what crashes them.
 const REUSE_FOR: Duration = Duration::from_secs(1);
 /// Maximum memory for the keys of the logged commits.
@@ -100,23 +100,24 @@ struct Commits {
 
 impl Commits {
     /// The index of the commit that follows a version.
-    fn after(&self, version: SnapshotId) -> Option<usize> {
+    fn index_after(&self, version: SnapshotId) -> Option<usize> {
         self.keys.binary_search_by_key(&version, |commit| commit.base).ok()
     }
 
     /// The index of the commit that has made a version.
-    fn up_to(&self, version: SnapshotId) -> Option<usize> {
+    fn index_of(&self, version: SnapshotId) -> Option<usize> {
         self.keys.binary_search_by_key(&version, |commit| commit.head).ok()
     }
 
     /// Whether a merged delta should go to a follower that has `held`. It has the last value of every key that its commits
     /// have changed, so it fits each version among them. The follower must lack at least half of the commits.
-    fn serves(&self, merged: &Delta, held: SnapshotId) -> bool {
+    fn serves(&self, merged: &Delta, held: SnapshotId, max_shared: usize) -> bool {
         let Commit { base, head, .. } = &*merged.commit;
-        if *base == held || merged.bytes < SHARED_BYTES {
+        if *base == held || !(LARGE_DELTA..=max_shared).contains(&merged.bytes) {
             return *base == held;
         }
-        let (Some(first), Some(lacked), Some(last)) = (self.after(*base), self.after(held), self.up_to(head.id()))
+        let (Some(first), Some(lacked), Some(last)) =
+            (self.index_after(*base), self.index_after(held), self.index_of(head.id()))
         else {
             return false;
         };
@@ -162,23 +163,29 @@ impl DeltaLog {
     }
 
     /// One delta from `held` to the state of `head` and `snapshot`, or to a slightly earlier one if another follower has
-    /// just needed that. Its base may then also be earlier than `held`, which must replace it in the frame. Returns `None`
-    /// if the commits in between are not all logged, or change too much.
-    pub(super) fn since(&self, held: SnapshotId, head: &SignedHeader, snapshot: &Snapshot) -> Option<Arc<Delta>> {
+    /// just needed that. Its base may then also be earlier than `held`, which must replace it in the frame. Such a
+    /// delta has at most `max_shared` bytes. Returns `None` if the commits in between are not all logged, or change too much.
+    pub(super) fn since(
+        &self,
+        held: SnapshotId,
+        head: &SignedHeader,
+        snapshot: &Snapshot,
+        max_shared: usize,
+    ) -> Option<Arc<Delta>> {
         let keys: BTreeSet<Key> = {
             let log = self.0.lock();
             let last =
                 log.recent.iter().filter(|delta| (delta.commit.base, delta.commit.head.id()) == (held, head.id()));
             let merged = log.merged.iter().filter(|(_, made)| made.elapsed() < REUSE_FOR).map(|(delta, _)| delta);
-            let merged = merged.filter(|delta| log.serves(delta, held));
+            let merged = merged.filter(|delta| log.serves(delta, held, max_shared));
             if let Some(kept) = last.chain(merged).find(|delta| delta.has_signer_of(head)) {
                 return Some(Arc::clone(kept));
             }
             if Some(held) <= log.too_old {
                 return None;
             }
-            let first = log.after(held)?;
-            let last = log.up_to(head.id()).filter(|it| *it >= first)?;
+            let first = log.index_after(held)?;
+            let last = log.index_of(head.id()).filter(|it| *it >= first)?;
             log.keys.range(first..=last).flat_map(|commit| commit.keys.iter().cloned()).collect()
         };
         let current = |key: Key| LeafChange { value: snapshot.get(&key).map(|leaf| leaf.value.clone()), key };
@@ -228,7 +235,7 @@ mod tests {
         /// The number of changes that lead from the revision `held` to the last one.
         fn since(&self, held: usize) -> Option<usize> {
             let now = self.states.last().unwrap();
-            let delta = self.log.since(head(held as u64, 1).id(), &head(self.states.len() as u64, 1), now)?;
+            let delta = self.log.since(head(held as u64, 1).id(), &head(self.states.len() as u64, 1), now, WHOLE)?;
             let before = held.checked_sub(1).map(|at| self.states[at].clone()).unwrap_or_default();
             assert!(before.apply(&delta.commit.changes) == *now);
             Some(delta.commit.changes.len())
@@ -267,7 +274,8 @@ mod tests {
     fn followers_that_are_equally_far_behind_share_a_merged_delta() {
         let mut history = History::default();
         (0..20).for_each(|key| history.commit([key], 1, WHOLE));
-        let since = |held| history.log.since(head(held, 1).id(), &head(20, 1), history.states.last().unwrap()).unwrap();
+        let since =
+            |held| history.log.since(head(held, 1).id(), &head(20, 1), history.states.last().unwrap(), WHOLE).unwrap();
         assert!(Arc::ptr_eq(&since(3), &since(3)));
         (0..19).for_each(|held| assert_eq!(since(held).commit.base.rev, held));
         assert_eq!(history.log.0.lock().merged.len(), MAX_MERGED);
@@ -277,9 +285,9 @@ mod tests {
     fn a_large_merged_delta_serves_the_first_half_of_its_versions() {
         let mut history = History::default();
         // Later commits delete some keys, and write others again.
-        (0..20).for_each(|rev| history.commit([rev % 16], if rev == 17 { 0 } else { SHARED_BYTES / 10 }, WHOLE));
+        (0..20).for_each(|rev| history.commit([rev % 16], if rev == 17 { 0 } else { LARGE_DELTA / 10 }, WHOLE));
         let now = history.states.last().unwrap();
-        let since = |held| history.log.since(head(held, 1).id(), &head(20, 1), now).unwrap();
+        let since = |held| history.log.since(head(held, 1).id(), &head(20, 1), now, WHOLE).unwrap();
         let shared = since(1);
         // However slow this test is, the delta is still fresh.
         history.log.0.lock().merged[0].1 += Duration::from_secs(3600);
@@ -287,6 +295,8 @@ mod tests {
             assert!(Arc::ptr_eq(&since(held), &shared), "{held}");
             assert!(history.states[held as usize - 1].apply(&shared.commit.changes) == *now);
         }
+        let smaller = history.log.since(head(5, 1).id(), &head(20, 1), now, shared.bytes - 1).unwrap();
+        assert_eq!(smaller.commit.base.rev, 5, "a follower gets its own delta if it could not take the shared one");
         assert_eq!([11, 0].map(|held| since(held).commit.base.rev), [11, 0]);
     }
 

@@ -126,7 +126,7 @@ pub(super) struct MeshService {
     pub(super) keys: Arc<dyn KeyLookup>,
     pub(super) forward: Arc<dyn ForwardHandler>,
     pub(super) snapshots: Arc<TransferSlots>,
-    /// Permits for sending a delta of at least [`LARGE_DELTA`](super::session::LARGE_DELTA) bytes.
+    /// Permits for sending a delta of at least [`LARGE_DELTA`](super::delta_log::LARGE_DELTA) bytes.
     pub(super) large_deltas: Arc<Semaphore>,
     traffic: Option<Arc<dyn TrafficSource>>,
     sessions: Arc<Semaphore>,

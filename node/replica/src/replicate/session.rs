@@ -17,7 +17,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout, timeout_at};
 use tonic::Status;
 
-use super::delta_log::{Delta, MAX_PLAIN_BYTES};
+use super::delta_log::{Delta, LARGE_DELTA, MAX_DELTA_BYTES, MAX_PLAIN_BYTES};
 use super::frames::{self, Hello};
 use super::placement::Placement;
 use super::registry::FollowerSession;
@@ -34,8 +34,6 @@ const ANNOUNCE_EVERY: Duration = Duration::from_secs(1);
 /// A follower that reads no frame for this long is disconnected.
 const STALL: Duration = Duration::from_secs(15);
 
-/// Deltas of at least this size are sent to a limited number of followers at a time.
-pub(super) const LARGE_DELTA: usize = 256 * 1024;
 /// The values of a packed delta are sent in chunks of this size, because a stream keeps the buffer of its largest message.
 const PART_BYTES: usize = 16 * 1024;
 
@@ -145,7 +143,12 @@ impl SyncSession {
     /// at which others may turn to it. Any other skips to the newest, because an earlier one may be what crashed it.
     fn delta(&self, held: SnapshotId, now: &Applied, was_current: bool) -> Option<Arc<Delta>> {
         let next = self.shared.log.after(held).filter(|delta| was_current && delta.has_signer_of(&now.head));
-        next.or_else(|| self.shared.log.since(held, &now.head, &now.snapshot))
+        next.or_else(|| self.shared.log.since(held, &now.head, &now.snapshot, self.max_delta_bytes()))
+    }
+
+    /// The largest delta that the follower accepts.
+    fn max_delta_bytes(&self) -> usize {
+        if self.can_unpack { MAX_DELTA_BYTES } else { MAX_PLAIN_BYTES }
     }
 
     /// Returns the version that was sent, or `None` if the delta is too large for the follower.
@@ -156,7 +159,7 @@ impl SyncSession {
         tick: &mut Interval,
     ) -> Result<Option<SnapshotId>, FollowerGone> {
         let (head, bytes, can_unpack) = (delta.commit.head.id(), delta.bytes, self.can_unpack);
-        if !can_unpack && bytes > MAX_PLAIN_BYTES {
+        if bytes > self.max_delta_bytes() {
             return Ok(None);
         }
         let (mut frames, turn) = if bytes < LARGE_DELTA {

@@ -8,7 +8,7 @@ use bytes::{Bytes, BytesMut};
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_wire::{MAX_SNAPSHOT_BYTES, SignedHeader, Snapshot, StreamError, read_leaves, write_leaves};
 
-use super::delta_log::DeltaLog;
+use super::delta_log::{DeltaLog, MAX_DELTA_BYTES};
 use super::types::Applied;
 
 /// The largest chunk.
@@ -60,7 +60,7 @@ impl CompressedCache {
             !last.is_old()
                 && last.head.id() > held
                 && last.head.leader_certificate() == now.head.leader_certificate()
-                && log.since(last.head.id(), &now.head, &now.snapshot).is_some()
+                && log.since(last.head.id(), &now.head, &now.snapshot, MAX_DELTA_BYTES).is_some()
         };
         let mut last = self.0.lock().await;
         if let Some(last) = last.upgrade().filter(|last| last.head.id() == now.id() || can_precede(last)) {
