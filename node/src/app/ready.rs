@@ -39,6 +39,12 @@ pub(super) struct Ready {
 
 impl Readiness for Ready {
     fn not_ready(&self) -> Option<String> {
+        if self.drain.phase() != Phase::Serving {
+            return Some("draining".to_owned());
+        }
+        if self.caught_up.load(Ordering::Relaxed) {
+            return None;
+        }
         let live = self.live.borrow().clone();
         let reason = self.now(&live).not_ready();
         if reason.is_none() {
@@ -50,9 +56,7 @@ impl Readiness for Ready {
 
 impl Ready {
     fn now<'a>(&self, live: &'a LiveReport) -> ReadinessInputs<'a> {
-        let caught_up = self.caught_up.load(Ordering::Relaxed);
-        // The members no longer matter then, and this runs every second.
-        let members = if caught_up { Arc::default() } else { self.members.borrow().clone() };
+        let members = self.members.borrow().clone();
         let others: Vec<_> = members.alive().filter(|member| member.facts.node != self.node).collect();
         let head_of = |node: &NodeName| {
             let of_node = others.iter().filter(|member| member.facts.node == *node);
@@ -60,8 +64,6 @@ impl Ready {
         };
         let leader = members.leader().map(|claim| claim.node);
         ReadinessInputs {
-            serving: self.drain.phase() == Phase::Serving,
-            caught_up,
             since: self.started.elapsed(),
             applied: self.applied.borrow().as_ref().map(|applied| applied.id()),
             live,
@@ -84,12 +86,9 @@ enum Leader {
     Other(SnapshotId, NodeName),
 }
 
-/// A snapshot of everything that readiness depends on.
+/// Everything that decides whether a peer has caught up.
 #[derive(Clone, Debug)]
 struct ReadinessInputs<'a> {
-    serving: bool,
-    /// Whether the peer has been ready before.
-    caught_up: bool,
     /// Time since the process started.
     since: Duration,
     applied: Option<SnapshotId>,
@@ -105,16 +104,10 @@ impl ReadinessInputs<'_> {
     /// Why the peer is not ready. Announcements delay readiness only for a bounded time, so a peer that is isolated or
     /// given false information serves what it has.
     fn not_ready(&self) -> Option<String> {
-        if !self.serving {
-            return Some("draining".to_owned());
-        }
         let Some(applied) = self.applied else { return Some(self.why_nothing()) };
         let live = self.live.head;
         if live == SnapshotId::default() {
             return Some(format!("head {applied} is applied, its listeners are not bound yet"));
-        }
-        if self.caught_up {
-            return None;
         }
         self.nothing_bound().or_else(|| self.behind(applied)).or_else(|| self.not_live(applied))
     }
@@ -203,8 +196,6 @@ mod tests {
     /// A peer that has caught up with its leader.
     fn good(live: &LiveReport) -> ReadinessInputs<'_> {
         ReadinessInputs {
-            serving: true,
-            caught_up: false,
             since: EARLY,
             applied: Some(id(5)),
             live,
@@ -224,7 +215,26 @@ mod tests {
         let live = report(5);
         assert_eq!(good(&live).not_ready(), None);
         assert_eq!(ReadinessInputs { leader: Some(Leader::Own), newest: None, ..good(&live) }.not_ready(), None);
-        assert_not_ready(&ReadinessInputs { serving: false, caught_up: true, ..good(&live) }, "draining");
+    }
+
+    /// This peer would not become ready now, so the test also shows that its state is no longer examined.
+    #[test]
+    fn a_peer_that_has_caught_up_stays_ready_until_it_drains() {
+        let (control, drain) = meshgate_runtime::drain::channel();
+        let ready = Ready {
+            node: "a".into(),
+            started: Instant::now(),
+            applied: watch::channel(None).1,
+            live: watch::channel(LiveReport::default()).1,
+            members: watch::channel(Arc::default()).1,
+            drain,
+            caught_up: AtomicBool::new(false),
+        };
+        assert!(ready.not_ready().is_some());
+        ready.caught_up.store(true, Ordering::Relaxed);
+        assert_eq!(ready.not_ready(), None);
+        control.advance(Phase::Draining);
+        assert_eq!(ready.not_ready().as_deref(), Some("draining"));
     }
 
     #[test]
@@ -249,8 +259,7 @@ mod tests {
         assert_not_ready(&ReadinessInputs { newest: Some(SnapshotId::default()), ..alone }, "checking");
         let behind = ReadinessInputs { newest: Some(id(6)), ..good(&live) };
         assert_not_ready(&behind, "catching up");
-        assert_eq!(ReadinessInputs { since: CATCH_UP, ..behind.clone() }.not_ready(), None);
-        assert_eq!(ReadinessInputs { caught_up: true, ..behind }.not_ready(), None, "ready once is ready");
+        assert_eq!(ReadinessInputs { since: CATCH_UP, ..behind }.not_ready(), None);
     }
 
     #[test]
@@ -274,6 +283,5 @@ mod tests {
         live.missing_keys.push(Key::new(Kind::Certificate, "a", "tls"));
         assert_not_ready(&good(&live), "private key");
         assert_eq!(ReadinessInputs { since: CATCH_UP, ..good(&live) }.not_ready(), None);
-        assert_eq!(ReadinessInputs { caught_up: true, ..good(&live) }.not_ready(), None);
     }
 }
