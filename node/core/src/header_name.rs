@@ -52,7 +52,12 @@ pub(crate) fn hyphenated(name: &str) -> String {
 /// Like [`is_read_alike`], but a `pattern` that ends with `*` stands for all names that begin with the rest.
 pub fn is_covered(pattern: &str, name: &str) -> bool {
     match pattern.strip_suffix('*') {
-        Some(start) => name.get(..start.len()).is_some_and(|name| is_read_alike(start, name)),
+        Some(start) => begins_alike(start, name),
         None => is_read_alike(pattern, name),
     }
+}
+
+/// Like [`is_read_alike`], for the beginning of `name`.
+pub(crate) fn begins_alike(start: &str, name: &str) -> bool {
+    name.get(..start.len()).is_some_and(|name| is_read_alike(start, name))
 }

@@ -6,7 +6,7 @@
 
 use std::net::SocketAddr;
 
-use crate::header_name::is_covered;
+use crate::header_name::{begins_alike, is_covered};
 use crate::sanitize::{CERTIFICATE_HEADERS, PROXY_HEADERS};
 use crate::snapshot::names_method_override;
 
@@ -45,7 +45,7 @@ pub fn chosen_addresses(list: &str) -> Vec<SocketAddr> {
 
 /// Whether a pod could read a header as one of the protocol's own, whose names begin with [`DESTINATION`].
 pub fn is_protocol_header(name: &str) -> bool {
-    name.get(..DESTINATION.len()).is_some_and(|start| is_covered(DESTINATION, start))
+    begins_alike(DESTINATION, name)
 }
 
 /// Whether a header frames a message or belongs to one connection.

@@ -154,10 +154,11 @@ impl NodeIdentity {
     /// Renews the certificate at half of its lifetime and after a CA rotation, until the drain reaches [`Phase::Cut`].
     /// Only for a node that holds the CA.
     pub async fn renew_loop(self, drain: Drain) {
+        let mut ticks = timer::every(RENEW_CHECK);
         loop {
             tokio::select! {
                 () = drain.reached(Phase::Cut) => return,
-                () = timer::next_tick(RENEW_CHECK) => {}
+                _ = ticks.tick() => {}
             }
             if !self.is_due(0.5) && !self.is_revoked() {
                 continue;

@@ -46,9 +46,10 @@ pub(super) fn entries(failures: &[(Key, String)], limitations: &[(Key, String)])
 
 /// Keeps the findings up to date while this process is the leader, until it drains.
 pub(super) async fn record(leader: LeaderHandle, followers: Followers, table: Arc<ArcSwap<Table>>, drain: Drain) {
+    let mut ticks = timer::every(INTERVAL);
     loop {
         tokio::select! {
-            () = timer::next_tick(INTERVAL) => {}
+            _ = ticks.tick() => {}
             () = drain.reached(Phase::Draining) => return,
         }
         if leader.term().is_some() {

@@ -30,6 +30,12 @@ struct State {
     heard: Instant,
 }
 
+impl State {
+    fn has_values_of(&self, held: &NodeState) -> bool {
+        self.versions == Some(held.monotonic_property())
+    }
+}
+
 impl Reader {
     pub(super) fn new(metrics: GossipMetrics) -> Self {
         Reader { states: HashMap::new(), metrics }
@@ -56,9 +62,10 @@ impl Reader {
             if std::mem::replace(&mut state.heartbeat, heartbeat) != heartbeat {
                 state.heard = now;
             }
-            if state.versions.replace(held.monotonic_property()) == Some(held.monotonic_property()) {
+            if state.has_values_of(held) {
                 continue;
             }
+            state.versions = Some(held.monotonic_property());
             let (Some(metadata), Some(certificate)) = (held.get(METADATA_KEY), held.get(CERTIFICATE_KEY)) else {
                 continue;
             };
@@ -85,8 +92,7 @@ impl Reader {
     /// member that invented thousands of keys would starve the others.
     fn drop_surplus(&self, chitchat: &mut Chitchat) {
         let own = chitchat.self_chitchat_id();
-        let has_changed =
-            |id, held: &NodeState| self.states.get(id).is_none_or(|it| it.versions != Some(held.monotonic_property()));
+        let has_changed = |id, held| self.states.get(id).is_none_or(|state| !state.has_values_of(held));
         let others = chitchat.node_states().iter().filter(|(id, held)| *id != own && has_changed(*id, held));
         let known = |key: &str| key == METADATA_KEY || key == CERTIFICATE_KEY;
         let bloated = others.filter(|(_, state)| state.key_values_including_deleted().any(|(key, _)| !known(key)));
