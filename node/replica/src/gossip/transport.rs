@@ -149,3 +149,30 @@ impl Socket for GossipSocket {
         anyhow::bail!("the channel of incoming gossip is closed")
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use futures_util::FutureExt as _;
+    use tokio::sync::mpsc::channel;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_calm_peer_holds_chitchat_until_a_message_comes() {
+        let [own, other] = ["127.0.0.1:1", "127.0.0.2:1"].map(|address| address.parse().unwrap());
+        let ((outgoing, _sent), (arrivals, incoming), (events, _told)) = (channel(8), channel(8), channel(8));
+        let rounds = Rounds::new(own, Duration::from_secs(1));
+        let channels = Channels::new(outgoing, incoming, events, rounds, GossipMetrics::default());
+        let mut socket = channels.open(own).await.unwrap();
+        assert!(socket.send(other, ChitchatMessage::BadCluster).now_or_never().is_some());
+
+        channels.rest.round(true);
+        let mut held = socket.send(other, ChitchatMessage::BadCluster);
+        assert!(held.as_mut().now_or_never().is_none());
+        arrivals.try_send((other, "b".into(), ChitchatMessage::BadCluster.serialize_to_vec().into())).unwrap();
+        assert!(held.now_or_never().is_some());
+        assert_eq!(socket.recv().now_or_never().unwrap().unwrap(), (other, ChitchatMessage::BadCluster));
+    }
+}
