@@ -8,7 +8,7 @@ from pathlib import Path
 
 from rows import client, load, manifests, tokens
 from rows.options import parse
-from rows.proxies import Contender, Lab
+from rows.proxies import Contender, Entry, Lab
 from rows.scenarios import SCENARIOS
 from rows.table import MTU, ROWS
 from rows.workload import IMAGE, KIB, PAGE, Workload
@@ -31,6 +31,15 @@ LOCAL_AND_CROSS = {
     "chunked-upload": replace(UPLOAD, is_upload_chunked=True),
     "streamed-h2": replace(BROWSER_H2, body=IMAGE, upload=PAGE, is_streamed=True, connections=1),
 }
+
+
+class TrainingLab(Lab):
+    """Gives the peers that are no reconciler the value of GATEWAY_PROFILE_FILE, if it is set, as the file for their counts."""
+
+    def wrapper(self, entry: Entry, index: int) -> list[str]:
+        counts = os.environ.get("GATEWAY_PROFILE_FILE")
+        is_only_gateway = entry.workload.cross and index == 0
+        return [*super().wrapper(entry, index), *(["env", f"LLVM_PROFILE_FILE={counts}"] if counts and is_only_gateway else [])]
 
 
 def workloads(folder: Path) -> dict[str, Workload]:
@@ -75,7 +84,7 @@ def main() -> None:
     except Failure:
         print("training on the machine's loopback, because no network namespace can be created", flush=True)
     with tempfile.TemporaryDirectory(prefix="meshgate-training-") as folder:
-        lab = Lab(options, Path(folder), is_private=False)
+        lab = TrainingLab(options, Path(folder), is_private=False)
         with lab.running_backend():
             for name, workload in workloads(lab.folder).items():
                 print(f"training: {name}", end=", ", flush=True)
