@@ -295,9 +295,9 @@ mod tests {
             assert!(Arc::ptr_eq(&since(held), &shared), "{held}");
             assert!(history.states[held as usize - 1].apply(&shared.commit.changes) == *now);
         }
+        assert_eq!([11, 0].map(|held| since(held).commit.base.rev), [11, 0]);
         let smaller = history.log.since(head(5, 1).id(), &head(20, 1), now, shared.bytes - 1).unwrap();
         assert_eq!(smaller.commit.base.rev, 5, "a follower gets its own delta if it could not take the shared one");
-        assert_eq!([11, 0].map(|held| since(held).commit.base.rev), [11, 0]);
     }
 
     /// With 1,000 nodes, ten pods are replaced each second. That makes ten commits, each with two pods and four slices.
