@@ -157,8 +157,8 @@ class Lab:
     def new_folder(self, name: str) -> Path:
         return Path(tempfile.mkdtemp(prefix=f"{name}-", dir=self.folder))
 
-    def wrapper(self, entry: Entry, index: int) -> list[str]:
-        """The words before the command of one of a contender's processes."""
+    def wrapper(self, entry: Entry, index: int, roles: Sequence[str] = ()) -> list[str]:
+        """The words before the command of one of a contender's processes. Only a meshgate peer has `roles`."""
         second_core = [self.options.load_core] if entry.workload.both_cores else []
         return [*pinned(self.options.proxy_core, *second_core), *entry.valgrind.get(index, [])]
 
@@ -212,6 +212,6 @@ class Lab:
                 settings["lowPortOffset"] = LOW_PORT_OFFSET
             if workload.has_access_log and index == 0:
                 settings["accessLog"] = mesh.path / "access.log"
-            peer = mesh.peer(number, self.wrapper(entry, index), roles=roles[index], seeds=seeds, threads=workload.threads, **settings)
+            peer = mesh.peer(number, self.wrapper(entry, index, roles[index]), roles=roles[index], seeds=seeds, threads=workload.threads, **settings)
             processes.append(stack.enter_context(peer))
         return Contender(entry.name, workload, address, processes, numbers, frozenset(entry.valgrind))

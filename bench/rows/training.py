@@ -1,8 +1,10 @@
 """Sends a gateway's typical traffic through an instrumented meshgate, for bench/pgo. It needs no privilege."""
 
+import argparse
 import os
 import sys
 import tempfile
+from collections.abc import Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -34,12 +36,15 @@ LOCAL_AND_CROSS = {
 
 
 class TrainingLab(Lab):
-    """Gives the peers that are no reconciler the value of GATEWAY_PROFILE_FILE, if it is set, as the file for their counts."""
+    """Keeps the counts of the peers that are no reconciler apart, if `gateway_counts` names a folder for them."""
 
-    def wrapper(self, entry: Entry, index: int) -> list[str]:
-        counts = os.environ.get("GATEWAY_PROFILE_FILE")
-        is_only_gateway = entry.workload.cross and index == 0
-        return [*super().wrapper(entry, index), *(["env", f"LLVM_PROFILE_FILE={counts}"] if counts and is_only_gateway else [])]
+    gateway_counts: Path | None = None
+
+    def wrapper(self, entry: Entry, index: int, roles: Sequence[str] = ()) -> list[str]:
+        words = super().wrapper(entry, index, roles)
+        if self.gateway_counts and "reconciler" not in roles:
+            words += ["env", f"LLVM_PROFILE_FILE={self.gateway_counts}/%m.profraw"]
+        return words
 
 
 def workloads(folder: Path) -> dict[str, Workload]:
@@ -74,6 +79,9 @@ def train(lab: Lab, workload: Workload) -> int:
 
 
 def main() -> None:
+    own_flags = argparse.ArgumentParser(add_help=False, allow_abbrev=False)
+    own_flags.add_argument("--gateway-counts", type=Path)
+    own, sys.argv[1:] = own_flags.parse_known_args()
     # A builder may have any cores, or only one.
     cores = os.sched_getaffinity(0)
     sys.argv += [f"--proxy-core={min(cores)}", f"--load-core={max(cores)}"]
@@ -85,6 +93,7 @@ def main() -> None:
         print("training on the machine's loopback, because no network namespace can be created", flush=True)
     with tempfile.TemporaryDirectory(prefix="meshgate-training-") as folder:
         lab = TrainingLab(options, Path(folder), is_private=False)
+        lab.gateway_counts = own.gateway_counts
         with lab.running_backend():
             for name, workload in workloads(lab.folder).items():
                 print(f"training: {name}", end=", ", flush=True)
