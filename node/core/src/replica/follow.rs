@@ -89,6 +89,8 @@ struct Stream<N> {
     redirect: Option<Redirect<N>>,
     /// The source accepted the stream.
     opened: bool,
+    /// This peer is the relay of others, whose streams end with this one.
+    has_relayed_followers: bool,
     resends: u32,
     /// The time since which other peers have claimed to be ahead.
     ahead_since: Option<Instant>,
@@ -158,6 +160,7 @@ impl<N: Ord + Clone> Follow<N> {
             led: redirect.is_some(),
             redirect,
             opened: false,
+            has_relayed_followers: false,
             resends: 0,
             ahead_since: None,
             transfer: None,
@@ -168,6 +171,13 @@ impl<N: Ord + Clone> Follow<N> {
     pub fn opened(&mut self) {
         if let Some(stream) = &mut self.stream {
             stream.opened = true;
+        }
+    }
+
+    /// Records whether this peer is the relay of any follower.
+    pub fn set_relaying(&mut self, has_relayed_followers: bool) {
+        if let Some(stream) = &mut self.stream {
+            stream.has_relayed_followers = has_relayed_followers;
         }
     }
 
@@ -196,6 +206,11 @@ impl<N: Ord + Clone> Follow<N> {
         match better {
             // Do not switch in the middle of a newer snapshot: the leader would have to send it again.
             Some(better) if sources.leader == Some(&better) && !coming => SourceDecision::Leave(SyncEnd::Switched),
+            // The followers would all connect to the leader, and slow it down further. They leave by themselves if this
+            // peer falls behind, and the leader's silence still ends the stream.
+            Some(_) if stream.has_relayed_followers && sources.leader == Some(&stream.source) => {
+                SourceDecision::Until(again)
+            }
             Some(_) => {
                 let since = *stream.ahead_since.get_or_insert(now);
                 // An open stream that has delivered nothing may be waiting for a snapshot transfer slot. A leader that

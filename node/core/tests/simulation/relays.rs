@@ -35,6 +35,14 @@ impl World {
         Relaying { offers, accepts, failed: process.failed_relay.take(), ticket: process.ticket }
     }
 
+    /// Whether any follower depends on the current stream of `node` to the leader.
+    pub fn has_relayed_followers(&self, node: Node) -> bool {
+        let Some(uplink) = self.peers[node].process.as_ref().and_then(|process| process.following) else {
+            return false;
+        };
+        self.streams.values().any(|it| !it.server_gone && it.ticket.is_some_and(|ticket| ticket.stream == uplink))
+    }
+
     /// Handles a hello at the server. Returns false if the stream is refused.
     pub fn admit(&mut self, id: u64, held: SnapshotId, relaying: Relaying) -> bool {
         let Some(stream) = self.streams.get(&id) else { return false };

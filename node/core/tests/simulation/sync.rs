@@ -44,8 +44,9 @@ impl World {
     pub fn follow(&mut self, node: Node) {
         let (clock, entropy, jitter) = (self.clock(node), self.rng.next(), self.rng.next());
         let (leader, peers) = self.seen(node);
-        let now = self.now;
+        let (now, is_relaying) = (self.now, self.has_relayed_followers(node));
         let Some(process) = self.process(node) else { return };
+        process.follow.set_relaying(is_relaying);
         let sources =
             Sources { leader: leader.as_ref(), peers: peers.iter().map(|(node, head)| (node, *head)).collect() };
         let held = process.owner.held();

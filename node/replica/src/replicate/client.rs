@@ -153,6 +153,7 @@ impl ClientTask {
         loop {
             let now = Arc::clone(&view.borrow_and_update());
             let sources = self.sources(&now);
+            following.lock().set_relaying(self.uplink.as_ref().is_some_and(|uplink| uplink.has_followers()));
             let stay = following.lock().reconsider(&self.held_state(), &sources, Instant::now(), rand::random());
             let again = match stay {
                 SourceDecision::Until(again) => again,

@@ -48,6 +48,11 @@ impl Uplink {
         UplinkStream(shared)
     }
 
+    /// Whether any follower depends on the current stream.
+    pub(super) fn has_followers(&self) -> bool {
+        self.0.lock().upgrade().is_some_and(|shared| shared.pending.lock().followers > 0)
+    }
+
     /// Admits a follower that the leader has redirected to `stream`. Returns `None` if that stream has ended or is full.
     pub(super) fn join(&self, stream: u64, ticket: u64) -> Option<UplinkShare> {
         let shared = self.0.lock().upgrade().filter(|it| it.stream == stream && !it.ended.is_cancelled())?;

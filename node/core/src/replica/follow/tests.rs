@@ -50,6 +50,24 @@ fn a_leader_that_falls_silent_is_left_soon() {
     );
 }
 
+#[test]
+fn a_relay_leaves_a_late_leader_only_for_a_new_one_or_without_followers() {
+    let now = Instant::now();
+    let ahead = sources(Some(&"a"), true);
+    let mut follow = Follow::default();
+    follow.begin("a", now);
+    follow.judged(&Outcome::Applied, now);
+    follow.set_relaying(true);
+    let late = now + 10 * STALL_TIMEOUT;
+    for now in [now, late] {
+        assert_eq!(follow.reconsider(&own(5), &ahead, now, 0), SourceDecision::Until(now + RECONSIDER_EVERY));
+    }
+    let new_leader = sources(Some(&"b"), true);
+    assert_eq!(follow.reconsider(&own(5), &new_leader, late, 0), SourceDecision::Leave(SyncEnd::Switched));
+    follow.set_relaying(false);
+    assert_eq!(follow.reconsider(&own(5), &ahead, late, 0), SourceDecision::Until(late + LEADER_STALL_TIMEOUT));
+}
+
 /// `a` leads but is unreachable: dials time out after 2 s. `b` has each edit and relays it at once.
 #[test]
 fn a_leader_that_is_cut_off_never_keeps_an_edit_away_for_long() {

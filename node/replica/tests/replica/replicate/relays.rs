@@ -1,6 +1,7 @@
 //! A leader with few relays, and more followers than that.
 
 use std::path::Path;
+use std::time::Duration;
 
 use bytes::Bytes;
 use meshgate_core::snapshot::{Key, Kind, SnapshotId};
@@ -116,6 +117,31 @@ async fn a_relay_that_loses_the_leader_sends_its_followers_back() {
     cut_off.see(None, Vec::new());
     mesh.edit(vec![put("edited", 1)]).await;
     assert!(cut_off.head() < mesh.history.id);
+}
+
+/// A busy leader reaches the standby before a relay, so the standby has a commit here that the leader has not sent.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_relay_stays_with_a_late_leader_while_it_has_followers() {
+    let dir = tempdir().unwrap();
+    let mut mesh = Mesh::start(dir.path(), 1).await;
+    mesh.add(dir.path(), 2).await;
+    mesh.settles(2).await;
+    let (standby, sent) = (Peer::start("standby", dir.path()).await, mesh.history.id);
+    standby.see(Some("leader"), vec![mesh.leader.info(sent)]);
+    standby.reaches(sent).await;
+    standby.see(None, Vec::new());
+    standby.handles.commits.send(mesh.history.commit(vec![put("edited", 1)])).await.unwrap();
+    standby.reaches(mesh.history.id).await;
+
+    let relay = mesh.followers.remove(0);
+    relay.see(Some("leader"), vec![mesh.leader.info(sent), standby.info(mesh.history.id)]);
+    tokio::time::sleep(Duration::from_secs(1)).await;
+    assert_eq!((relay.head(), value(&mesh.leader, RELAYED)), (sent, 2));
+
+    for follower in mesh.followers {
+        follower.stop().await;
+    }
+    relay.reaches(mesh.history.id).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
