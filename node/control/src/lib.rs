@@ -40,6 +40,7 @@ use std::time::Duration;
 
 use meshgate_core::compile::{RouteSocket, Settings};
 use meshgate_core::object::ObjectRef;
+use meshgate_core::replica::CommitPace;
 use meshgate_core::snapshot::{Key, Sandbox, SnapshotId};
 use meshgate_identity::KeyStore;
 use meshgate_runtime::drain::{Drain, Phase};
@@ -163,6 +164,7 @@ pub struct LeaderHandle {
     claims: Arc<Inbox>,
     key_sets: Arc<KeySetChannels>,
     sleep: Arc<SleepBoard>,
+    pace: Arc<Mutex<CommitPace>>,
 }
 
 impl LeaderHandle {
@@ -177,6 +179,11 @@ impl LeaderHandle {
         if self.terms.changed().await.is_err() {
             std::future::pending().await
         }
+    }
+
+    /// How long a change may wait for the next commit, which depends on the size of the mesh.
+    pub fn commit_interval(&self) -> Duration {
+        self.pace.lock().interval()
     }
 
     /// The status store. Its content is meaningful only while this process is the leader.
@@ -267,6 +274,7 @@ struct LeaderState {
     claims: Arc<Inbox>,
     key_sets: Arc<KeySetChannels>,
     sleep: Arc<SleepBoard>,
+    pace: Arc<Mutex<CommitPace>>,
 }
 
 /// Creates a reconciler. Returns its handle and the future that runs it.
@@ -301,6 +309,7 @@ pub fn start_with_keys(
         claims: Arc::default(),
         key_sets: Arc::clone(&key_sets),
         sleep: Arc::default(),
+        pace: Arc::default(),
     };
     let claims = Arc::clone(&handle.claims);
     let state = LeaderState {
@@ -315,6 +324,7 @@ pub fn start_with_keys(
         trust: Arc::clone(&handle.trust),
         key_sets,
         sleep: Arc::clone(&handle.sleep),
+        pace: Arc::clone(&handle.pace),
     };
     let running = async move {
         let Some(keys) = state.key_source.clone() else { return run(config, state, terms, drain).await };

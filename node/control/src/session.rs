@@ -15,6 +15,7 @@ use meshgate_core::object::{Finding, ObjectKind, ObjectRef, Spec};
 use meshgate_core::replica::{CommitPace, first_rev};
 use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_runtime::drain::{Drain, Phase};
+use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
 use tracing::info;
 
@@ -92,7 +93,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         term,
         store: &desk.store,
         publisher: publisher.for_peers_of(config.replica.as_ref()),
-        pace: CommitPace::default(),
+        pace: &desk.pace,
         compiler,
         private_keys: PrivateKeys::default(),
         node_sets,
@@ -162,7 +163,7 @@ struct LeaderSession<'a> {
     term: &'a Term,
     store: &'a StatusStore,
     publisher: Publisher<'a>,
-    pace: CommitPace,
+    pace: &'a Mutex<CommitPace>,
     compiler: Compiler,
     private_keys: PrivateKeys,
     node_sets: NodeSets<'a>,
@@ -201,7 +202,7 @@ impl LeaderSession<'_> {
         while self.term.holds() && drain.phase() < Phase::Draining && !self.publisher.outdated() {
             let reason_not_served = |object: &ObjectRef| self.reading(Some(object)).not_served;
             pacer.run_next(queries, &QueryView { compiler: &self.compiler, reason_not_served: &reason_not_served });
-            let pause = self.pace.pause(Instant::now());
+            let pause = self.pace.lock().pause(Instant::now());
             if !pause.is_zero() {
                 std::thread::sleep(pause.min(POLL_INTERVAL));
                 continue;
@@ -447,7 +448,8 @@ impl LeaderSession<'_> {
         if !self.term.holds() {
             return Err(anyhow!("the term of epoch {} ended before head {head} was sent", self.term.epoch));
         }
-        self.pace.record(self.config.replica.mesh_size(), Instant::now());
+        let mesh_size = self.config.replica.mesh_size();
+        self.pace.lock().record(mesh_size, Instant::now());
         self.store.record_publication(head, &changed);
         self.node_sets.record_commit(self.store, head, &changed);
         self.config.commits.blocking_send(commit).map_err(|_| anyhow!("this peer's replica is gone"))?;

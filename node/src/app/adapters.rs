@@ -220,7 +220,8 @@ impl ReplicaView for LocalReplicaView {
     }
 
     fn mesh_size(&self) -> usize {
-        views::mesh_size(&self.followers, &self.members.borrow())
+        // Members count although they do not follow yet or any more, or a new or overloaded leader would commit faster.
+        self.followers.connected().max(self.members.borrow().alive().count())
     }
 
     fn accepts_commits(&self) -> bool {

@@ -7,7 +7,7 @@ use meshgate_core::snapshot::{SnapshotId, feature};
 use meshgate_dataplane::proxy::Owners;
 use meshgate_identity::NodeName;
 use meshgate_replica::gossip::{Member, Members};
-use meshgate_replica::replicate::{Followers, PeerInfo, PeerView};
+use meshgate_replica::replicate::{PeerInfo, PeerView};
 
 /// The peers that replication can get configuration from. A leader that has published in its term follows no peer,
 /// because the others only have copies of its own commits.
@@ -53,12 +53,6 @@ pub(super) fn next_leader(members: &Members) -> Option<NodeName> {
     };
     let next = members.nodes().filter(could).min_by_key(|member| (member.generation, &member.facts.node));
     next.map(|member| member.facts.node.clone())
-}
-
-/// The number of peers by which a leader paces its commits. Members count although they do not follow it yet or any
-/// more, or a leader that is new or overloaded would commit faster.
-pub(super) fn mesh_size(followers: &Followers, members: &Members) -> usize {
-    followers.connected().max(members.alive().count())
 }
 
 /// The newest head that live peers announce. A hint: epochs count only from heads that a leader

@@ -36,6 +36,11 @@ impl CommitPace {
         self.full_at = Some(self.full_at.map_or(now, |at| at.max(now)) + self.interval);
     }
 
+    /// The average time between two commits, at the least, as of the last commit.
+    pub fn interval(&self) -> Duration {
+        self.interval
+    }
+
     /// How long the next commit must wait.
     pub fn pause(&self, now: Instant) -> Duration {
         let until_full = self.full_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
@@ -73,6 +78,7 @@ mod tests {
         let (mut pace, mut now) = (CommitPace::default(), Instant::now());
         pauses(&mut pace, 5000, &mut now);
         assert_eq!(pauses(&mut pace, 1000, &mut now), [500; 6]);
+        assert_eq!(pace.interval(), MAX_INTERVAL);
         now += SHRINK_DELAY;
         assert_eq!(pauses(&mut pace, 1000, &mut now), [0, 0, 0, 0, 100, 100]);
     }

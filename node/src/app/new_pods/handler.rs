@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use meshgate_control::{Harmless, LeaderHandle, Progress};
-use meshgate_core::replica::{OutsideLists, commit_interval};
+use meshgate_core::replica::OutsideLists;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::proxy::ProxyContext;
 use meshgate_identity::{InstanceId, NodeName};
@@ -21,7 +21,6 @@ use tokio::sync::{Semaphore, watch};
 use tokio::time::timeout;
 
 use super::client::CALL_TIMEOUT;
-use crate::app::views;
 
 /// How long a report waits for the slowest peer, besides one interval between commits. The caller then tells the slower
 /// ones itself.
@@ -89,7 +88,7 @@ impl Handler {
         }
         let harmless = sandboxes.and_then(|all| leader.harmless(&node.0, &circumstances.starting(all)));
         let Ok(_permit) = self.spreading.try_acquire() else { return repeat() };
-        let limit = SPREAD_WAIT + self.commit_interval();
+        let limit = SPREAD_WAIT + leader.commit_interval();
         let _ = timeout(limit, spread(&mut self.followers, head)).await;
         Ok(self.lagging(head, harmless.as_ref(), circumstances.unasked_for()).into())
     }
@@ -139,10 +138,6 @@ impl Handler {
         }
     }
 
-    fn commit_interval(&self) -> Duration {
-        commit_interval(views::mesh_size(&self.followers, &self.members.borrow()))
-    }
-
     fn take_announcement(&self, node: &NodeName, body: Bytes) -> Result<Bytes, ForwardError> {
         let sandboxes = decode(body).and_then(SandboxList::validate)?.unwrap_or_default();
         if let Some(proxy) = &self.proxy {
@@ -162,7 +157,7 @@ impl Handler {
 
     async fn progress(&self) -> Result<Progress, ForwardError> {
         let leader = self.leader.as_ref().ok_or_else(not_leading)?;
-        let progress = timeout(CALL_TIMEOUT + self.commit_interval(), leader.catch_up()).await;
+        let progress = timeout(CALL_TIMEOUT + leader.commit_interval(), leader.catch_up()).await;
         progress.map_err(|_| ForwardError::Timeout)?.ok_or_else(not_leading)
     }
 }
