@@ -162,10 +162,12 @@ impl ReadinessInputs<'_> {
 
 #[cfg(test)]
 mod tests {
-    use meshgate_core::snapshot::{Key, Kind, Protocol};
+    use meshgate_core::snapshot::{Digest, Key, Kind, Protocol, SnapshotHeader};
+    use meshgate_dataplane::edge::{BindError, BoundListener};
+    use meshgate_replica::replicate::Origin;
+    use meshgate_wire::{SignedHeader, encode_head};
 
     use super::*;
-    use meshgate_dataplane::edge::{BindError, BoundListener};
 
     const EARLY: Duration = Duration::from_millis(100);
 
@@ -217,22 +219,33 @@ mod tests {
         assert_eq!(ReadinessInputs { leader: Some(Leader::Own), newest: None, ..good(&live) }.not_ready(), None);
     }
 
-    /// This peer would not become ready now, so the test also shows that its state is no longer examined.
+    fn applied(rev: u64) -> Arc<Applied> {
+        let root = Digest([0; 32]);
+        let header =
+            SnapshotHeader { mesh_id: "mesh".to_owned(), id: id(rev), routes_root: root, endpoints_root: root };
+        let head = SignedHeader::from_parts(encode_head(&header), vec![0; 64].into(), vec![0].into()).unwrap();
+        let (snapshot, table, held, took) = Default::default();
+        Arc::new(Applied { head, snapshot, table, held, applied_at: Instant::now(), took, origin: Origin::Own })
+    }
+
     #[test]
     fn a_peer_that_has_caught_up_stays_ready_until_it_drains() {
         let (control, drain) = meshgate_runtime::drain::channel();
+        let live = watch::Sender::new(LiveReport::default());
         let ready = Ready {
             node: "a".into(),
-            started: Instant::now(),
-            applied: watch::channel(None).1,
-            live: watch::channel(LiveReport::default()).1,
+            started: Instant::now() - 10 * CATCH_UP,
+            applied: watch::channel(Some(applied(5))).1,
+            live: live.subscribe(),
             members: watch::channel(Arc::default()).1,
             drain,
             caught_up: AtomicBool::new(false),
         };
         assert!(ready.not_ready().is_some());
-        ready.caught_up.store(true, Ordering::Relaxed);
-        assert_eq!(ready.not_ready(), None);
+        for report in [report(5), LiveReport::default()] {
+            live.send_replace(report);
+            assert_eq!(ready.not_ready(), None);
+        }
         control.advance(Phase::Draining);
         assert_eq!(ready.not_ready().as_deref(), Some("draining"));
     }

@@ -144,7 +144,7 @@ impl Membership {
 
     /// The number of rounds until the next one that has anything to do.
     pub(super) fn rounds_to_sleep(&self) -> u32 {
-        self.neighbors.as_ref().filter(|_| self.may_rest()).map_or(1, Neighbors::calm_rounds)
+        self.neighbors.as_ref().filter(|_| self.is_calm()).map_or(1, Neighbors::calm_rounds)
     }
 
     /// Gives the directory to a member that has begun an exchange, but is no neighbor.

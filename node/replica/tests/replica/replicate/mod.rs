@@ -203,6 +203,31 @@ async fn followers_at_different_versions_each_catch_up_with_one_large_delta() {
     leader.shows("meshgate_config_sent_total{kind=\"delta\"} 3").await;
 }
 
+/// The delta of 6 MB that is merged for the first follower would serve the second too, but exceeds its limit of 4 MiB.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_released_follower_gets_its_own_delta_if_the_shared_one_is_too_large() {
+    let dir = tempdir().unwrap();
+    let leader = Peer::start("a", dir.path()).await;
+    let mut history = Leader::new(1);
+    let megabyte = |number| put(&format!("s{number}"), 1_000_000);
+    leader.handles.commits.send(history.commit((6..14).map(megabyte).collect())).await.unwrap();
+    for number in 0..6 {
+        leader.handles.commits.send(history.commit(vec![megabyte(number)])).await.unwrap();
+    }
+    leader.reaches(history.id).await;
+    // It gets no delta, but its request leaves the merged one in the log.
+    let mut first = follow_by_hand("first", &leader, SnapshotId { rev: 1, ..history.id }).await;
+    first.message().await.unwrap();
+    let mut second = follow_by_hand("second", &leader, SnapshotId { rev: 3, ..history.id }).await;
+    let update = loop {
+        match tokio::time::timeout(WAIT, second.message()).await.unwrap().unwrap().unwrap().message {
+            Some(pb::sync_response::Message::Announce(_)) => {}
+            update => break update,
+        }
+    };
+    assert!(matches!(update, Some(pb::sync_response::Message::Delta(delta)) if delta.leaves.len() == 4));
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn two_thousand_followers_get_an_edit() {
     // Raises the limit of open files.
