@@ -13,10 +13,10 @@ from inpod.cluster import Broken, Cluster
 from inpod.pod import FAMILIES, Pod
 from inpod.wire import LINK
 
-Outcome = Literal["encrypted", "plain", "refused", "denied"]
+Outcome = Literal["encrypted", "plain", "refused", "denied", "dropped"]
 OUTCOMES: dict[Outcome, str] = {
     "encrypted": "calls succeed, encrypted", "plain": "calls succeed, in plain text", "refused": "calls are refused",
-    "denied": "calls are refused, TCP with ECONNREFUSED",
+    "denied": "calls are refused, TCP with ECONNREFUSED", "dropped": "calls get no response, HTTP on a route 403",
 }
 TRANSPORTS: tuple[Protocol, ...] = ("tcp", "udp")
 Item = TypeVar("Item")
@@ -104,6 +104,8 @@ class Run:
         """How a reply differs from the expected outcome."""
         if expected == "denied" and call.target.protocol == "tcp":
             return None if reply.error == "ConnectionRefusedError" else f"{call}: {reply}"
+        if expected == "dropped":
+            return None if reply.error == ("status 403" if call.target.protocol == "http" else "TimeoutError") else f"{call}: {reply}"
         if expected in ("refused", "denied"):
             return None if reply.error else f"{call}: {reply}"
         if reply.error == "TimeoutError" and expected == "plain":
@@ -121,6 +123,7 @@ class Run:
     def problems(self, calls: Iterable[Call], expected: Outcome, timeout: float | None = None) -> list[str]:
         def problem(call: Call) -> str | None:
             silent = expected == "refused" or (expected == "denied" and call.target.protocol != "tcp")
+            silent |= expected == "dropped" and call.target.protocol != "http"
             reply = client.call(call.source.netns, call.target, timeout or (self.silence if silent else self.timeout))
             return self.problem(call, reply, expected)
 

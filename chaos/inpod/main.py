@@ -20,9 +20,9 @@ from testkit.process import raise_open_files
 
 PROGRAMS = {**dict.fromkeys(("unshare", "nsenter", "setpriv", "prlimit"), "util-linux"), "ip": "iproute2", "nft": "nftables"}
 # The modules of `checks`, in the order in which they run.
-TOPICS = ("enrollment", "starting", "applications", "handshakes", "interfaces", "datagrams", "last_datagrams", "policies", "tap",
-          "plaintext", "suggestions", "deny", "implicit_routes", "destinations", "endings", "pooling", "outages", "migration",
-          "drain_crashes", "routed_outages", "limits", "shares", "kills", "versions", "implicit_heads",
+TOPICS = ("enrollment", "starting", "applications", "handshakes", "interfaces", "datagrams", "last_datagrams", "policies",
+          "cluster_policies", "tap", "plaintext", "suggestions", "deny", "implicit_routes", "destinations", "endings", "pooling",
+          "outages", "migration", "drain_crashes", "routed_outages", "limits", "shares", "kills", "versions", "implicit_heads",
           "implicit_messages", "memory", "soak")
 
 

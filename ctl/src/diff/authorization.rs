@@ -1,6 +1,6 @@
-//! Describes AuthorizationPolicies and NetworkPolicies by their rules, where requests do not show their effect.
+//! Describes AuthorizationPolicies and network policies by their rules, where requests do not show their effect.
 
-use meshgate_core::resource::{AuthorizationPolicy, Resource};
+use meshgate_core::resource::{AuthorizationPolicy, ClusterNetworkPolicy, ClusterRule, Resource};
 use meshgate_core::snapshot::{
     AuthorizationTarget, HeaderCondition, Key, LabelSelector, NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule,
     PathRange, SourceMatch, TrafficRule,
@@ -85,6 +85,19 @@ pub fn network_policy(policy: &NetworkPolicy) -> String {
     let rules = |rules: &Vec<NetworkRule>| format!("[{}]", text::set(rules.iter().map(network_rule)));
     let directions = [("ingress", policy.ingress.as_ref().map(rules)), ("egress", policy.egress.as_ref().map(rules))];
     format!("{} allow {}", selected("pods", &policy.pods), options(&directions))
+}
+
+/// The place, pods and rules of a ClusterNetworkPolicy. Its name decides among equal priorities, and its rules are in order.
+pub fn cluster_policy(name: &str, policy: &ClusterNetworkPolicy) -> String {
+    let rule = |rule: &ClusterRule| format!("{:?} {}", rule.action, network_rule(&rule.traffic));
+    let rules = |all: &[ClusterRule]| {
+        (!all.is_empty()).then(|| format!("[{}]", Vec::from_iter(all.iter().map(rule)).join(", ")))
+    };
+    let subject = format!("{} in {}", selected("pods", &policy.pods), selected("namespaces", &policy.namespaces));
+    let directions = options(&[("ingress", rules(&policy.ingress)), ("egress", rules(&policy.egress))]);
+    format!("{name} ({:?} tier, priority {}) for {subject} {directions}", policy.tier, policy.priority)
+        .trim_end()
+        .to_owned()
 }
 
 fn network_rule(rule: &NetworkRule) -> String {

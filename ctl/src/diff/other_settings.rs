@@ -5,7 +5,9 @@
 
 use std::collections::BTreeSet;
 
-use meshgate_core::resource::{AuthorizationPolicy, Gateway, Pod, Resource, Route, RoutePolicy, Service};
+use meshgate_core::resource::{
+    AuthorizationPolicy, ClusterNetworkPolicy, Gateway, Pod, Resource, Route, RoutePolicy, Service,
+};
 use meshgate_core::snapshot::{AuthorizationRules, AuthorizationTarget, GatewayAddress};
 
 use super::changes::Changes;
@@ -74,6 +76,10 @@ pub fn digest(resource: &Resource) -> Option<String> {
         Resource::AuthorizationPolicy(policy) => unlisted!(
             policy, AuthorizationPolicy::new(AuthorizationTarget::Gateways(Vec::new()), AuthorizationRules::default());
             target, rules.denies, rules.rules, rules.further_gateways, rules.classes, audit, needs
+        ),
+        Resource::ClusterNetworkPolicy(policy) => unlisted!(
+            policy, ClusterNetworkPolicy::default();
+            tier, priority, namespaces, pods, ingress, egress, audit
         ),
         // The types of these kinds cannot get fields.
         Resource::Certificate(_)

@@ -26,7 +26,7 @@ fn is_gateway_api(kind: ObjectKind) -> bool {
 fn is_custom(kind: ObjectKind) -> bool {
     is_gateway_api(kind)
         || kind.group() == OWN_GROUP
-        || matches!(kind, ObjectKind::ServiceImport | ObjectKind::InferencePool)
+        || matches!(kind, ObjectKind::ServiceImport | ObjectKind::InferencePool | ObjectKind::ClusterNetworkPolicy)
 }
 
 pub(super) async fn read(cluster: &Cluster) -> Definitions {

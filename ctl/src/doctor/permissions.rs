@@ -82,7 +82,6 @@ const AMBIENT: &[Rule] = &[
     (&["list", "watch"], "vpcresources.k8s.aws", "securitygrouppolicies", ""),
     (&["list", "watch"], "policy.networking.k8s.io", "adminnetworkpolicies", ""),
     (&["list", "watch"], "policy.networking.k8s.io", "baselineadminnetworkpolicies", ""),
-    (&["list", "watch"], "policy.networking.k8s.io", "clusternetworkpolicies", ""),
     (&["get"], "apiregistration.k8s.io", "apiservices", "v3.projectcalico.org"),
     (&["list", "watch"], "networking.k8s.io", "servicecidrs", ""),
     (&["create"], "", "events", ""),

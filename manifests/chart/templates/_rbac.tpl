@@ -22,6 +22,9 @@
 - apiGroups: [networking.k8s.io]
   resources: [ingresses, ingressclasses, networkpolicies]
   verbs: [get, list, watch]
+- apiGroups: [policy.networking.k8s.io]
+  resources: [clusternetworkpolicies]
+  verbs: [get, list, watch]
 - apiGroups: [certificates.k8s.io]
   resources: [clustertrustbundles]
   verbs: [get, list, watch]
@@ -98,7 +101,7 @@
 
 {{/* The reconcilers' rules as a JSON object, divided between the whole `cluster` and each watched `namespace`. */}}
 {{- define "meshgate.reconcilerRulesByScope" -}}
-{{- $clusterScoped := list "clustertrustbundles" "customresourcedefinitions" "gatewayclasses" "ingressclasses" "namespaces" "nodes" "tokenreviews" "xmeshes" }}
+{{- $clusterScoped := list "clusternetworkpolicies" "clustertrustbundles" "customresourcedefinitions" "gatewayclasses" "ingressclasses" "namespaces" "nodes" "tokenreviews" "xmeshes" }}
 {{- /* docs/guides/namespaces.md says why. */}}
 {{- $readEverywhere := list "authorizationpolicies" "networkpolicies" "pods" }}
 {{- if .Values.ambient.enabled }}

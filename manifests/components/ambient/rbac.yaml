@@ -96,7 +96,7 @@ rules:
   resources: [securitygrouppolicies]
   verbs: [list, watch]
 - apiGroups: [policy.networking.k8s.io]
-  resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies]
+  resources: [adminnetworkpolicies, baselineadminnetworkpolicies]
   verbs: [list, watch]
 # To tell Calico's own API server, which only repeats the older group, from CRDs.
 - apiGroups: [apiregistration.k8s.io]

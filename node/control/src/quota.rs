@@ -195,6 +195,7 @@ impl QuotaClass {
     fn of(key: &Key, before: Option<usize>) -> Self {
         match key.kind {
             Kind::NetworkPolicy
+            | Kind::CLUSTER_NETWORK_POLICY
             | Kind::AuthorizationPolicy
             | Kind::RoutePolicy
             | Kind::REMOVED_NODES

@@ -13,7 +13,7 @@ use meshgate_api::manifests::Batch;
 use meshgate_core::compile::{AmbientMode, Compilation, Compiler};
 use meshgate_core::object::{Finding, ObjectKind, ObjectRef, Spec};
 use meshgate_core::replica::{CommitPace, first_rev};
-use meshgate_core::snapshot::{Key, Kind, SnapshotId};
+use meshgate_core::snapshot::{Key, Kind, SnapshotId, feature};
 use meshgate_runtime::drain::{Drain, Phase};
 use parking_lot::Mutex;
 use tokio::sync::{mpsc, watch};
@@ -277,7 +277,12 @@ impl LeaderSession<'_> {
 
     /// The epoch's marker for the restrictions that no single object shows.
     fn marker_of_resources(&self) -> Marker {
-        if self.compiler.gateways_have_revocation_lists() || self.last_good.has_revocation_lists() {
+        let has_revocation_lists =
+            self.compiler.gateways_have_revocation_lists() || self.last_good.has_revocation_lists();
+        // An older leader would keep the namespaces enrolled, and publish none of these policies.
+        let has_cluster_policies =
+            self.compiler.publishes_cluster_policies() && !self.compiler.enrolled_namespaces().is_empty();
+        if has_revocation_lists || has_cluster_policies {
             Marker::EdgeConditions
         } else if self.node_sets.excludes_older_leaders() {
             Marker::AccessRules
@@ -383,7 +388,11 @@ impl LeaderSession<'_> {
 
     /// Tells the compiler what it needs besides the objects. Returns whether that requires a new pass.
     fn update_surroundings(&mut self, source: &dyn ObjectSource) -> bool {
-        let has_other_policies = self.compiler.set_foreign_policies(source.foreign_policies());
+        let mut policies = source.foreign_policies();
+        policies.has_older_peers = (policies.known_with_older_peers.is_some()
+            || self.compiler.publishes_cluster_policies())
+            && !self.config.replica.peers_without(feature::CLUSTER_NETWORK_POLICIES).is_empty();
+        let has_other_policies = self.compiler.set_foreign_policies(policies);
         let has_other_nodes = self.node_sets.refresh();
         self.update_older_peers() || has_other_policies || has_other_nodes
     }

@@ -463,6 +463,7 @@ const COMPILED: &[(ObjectKind, Kind)] = &[
     (ObjectKind::Secret, Kind::Certificate),
     (ObjectKind::Pod, Kind::Workload),
     (ObjectKind::NetworkPolicy, Kind::NetworkPolicy),
+    (ObjectKind::ClusterNetworkPolicy, Kind::CLUSTER_NETWORK_POLICY),
     (ObjectKind::AuthorizationPolicy, Kind::AuthorizationPolicy),
     (ObjectKind::RoutePolicy, Kind::RoutePolicy),
 ];

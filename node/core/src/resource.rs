@@ -6,6 +6,7 @@
 //! [`crate::snapshot`].
 
 mod cluster;
+mod cluster_policy;
 mod frontend;
 mod gateway;
 mod picker;
@@ -15,6 +16,7 @@ pub(crate) mod references;
 use std::sync::Arc;
 
 pub use cluster::{AddressPlan, Node, Pod, Service};
+pub use cluster_policy::{ClusterNetworkPolicy, ClusterRule, RuleAction, Tier};
 pub use gateway::{Gateway, GatewayOptions, Route};
 pub use picker::EndpointPicker;
 pub(crate) use picker::failure_mode;
@@ -72,6 +74,8 @@ pub enum Resource {
     NodeSet(Arc<NodeSet>),
     /// For [`Kind::REMOVED_NODES`].
     RemovedNodes(Vec<RemovedNode>),
+    /// For [`Kind::CLUSTER_NETWORK_POLICY`].
+    ClusterNetworkPolicy(Arc<ClusterNetworkPolicy>),
     /// For a kind of a later version.
     Unknown,
 }

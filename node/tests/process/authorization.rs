@@ -305,6 +305,29 @@ fn network_policies_apply_to_a_gateway_with_labels() {
     mesh.until(CONFINED, "/refused", [403; 2]);
     assert_eq!(mesh.logged("/refused")["policy_name"], "default/app");
 
+    // The misspelt selector would match all namespaces if it were ignored.
+    for (action, subject, source, statuses) in [
+        ("Accept", "{}", "{podSelector: {}}", [200; 2]),
+        ("Accept", "{matchLabel: {a: b}}", "{podSelector: {}}", [403; 2]),
+        ("Pass", "{}", nginx, [200; 2]),
+        ("Deny", "{}", nginx, [403; 2]),
+    ] {
+        let rule = format!("{{action: {action}, from: [{{pods: {nginx}}}]}}");
+        let cluster_wide = format!(
+            "{{apiVersion: policy.networking.k8s.io/v1alpha2, kind: ClusterNetworkPolicy, metadata: {{name: edge}}, \
+             spec: {{tier: Admin, priority: 1, subject: {{namespaces: {subject}}}, ingress: [{rule}]}}}}"
+        );
+        mesh.apply(&[admitting(source), of_class.clone(), cluster_wide]);
+        mesh.until(CONFINED, "/", statuses);
+    }
+    mesh.until(CONFINED, "/denied", [403; 2]);
+    let line = mesh.logged("/denied");
+    assert_eq!([&line["policy"], &line["policy_name"]], ["ClusterNetworkPolicy", "edge"]);
+    let request =
+        ExplainRequest { method: "GET".into(), url: format!("http://a.test:{CONFINED}/"), ..Default::default() };
+    let explained = format!("{:?}", mesh.host.runtime.block_on(mesh.host.client.clone().explain(request)).unwrap());
+    assert!(explained.contains("clusternetworkpolicy/edge"), "{explained}");
+
     mesh.apply(&[admitting(nginx)]);
     mesh.sender.eventually("without its parameters the class is closed", || mesh.statuses(CONFINED, "/", "") == [0; 2]);
 }

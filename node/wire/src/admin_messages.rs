@@ -78,6 +78,7 @@ pub fn requested_route(
 /// A rule without policies has no message.
 fn applied(report: PolicyReport) -> Option<pb::AppliedPolicies> {
     let reference = |key: &Key| match &*key.namespace {
+        "" if key.kind == Kind::CLUSTER_NETWORK_POLICY => format!("clusternetworkpolicy/{}", key.name),
         "" => format!("ingressclass/{}", key.name),
         namespace => format!("{}/{namespace}/{}", key.kind.name().to_ascii_lowercase(), key.name),
     };

@@ -10,6 +10,7 @@ mod backend_ref;
 mod backend_tls;
 mod backend_traffic;
 mod check;
+mod cluster_network_policy;
 mod cluster_trust_bundle;
 mod config_map;
 mod confinement;
@@ -280,6 +281,9 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
         ObjectKind::Mesh => Spec::Mesh(gateway::class(decode(value, check)?, check)),
         ObjectKind::Pod => Spec::Pod(pod::pod(value, check)?),
         ObjectKind::NetworkPolicy => Spec::NetworkPolicy(network_policy::policy(value, check)),
+        ObjectKind::ClusterNetworkPolicy => {
+            Spec::ClusterNetworkPolicy(cluster_network_policy::policy(value, check).into())
+        }
         ObjectKind::AuthorizationPolicy => Spec::AuthorizationPolicy(authorization::policy(value, check)),
         ObjectKind::RoutePolicy => Spec::RoutePolicy(Box::new(route_policy::policy(&value, check))),
         ObjectKind::InferencePool => Spec::InferencePool(inference_pool::pool(decode(value, check)?, check).into()),

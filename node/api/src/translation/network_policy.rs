@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector as KubeSelector;
 use k8s_openapi::apimachinery::pkg::util::intstr::IntOrString;
+use meshgate_core::object::ObjectKind;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{LabelSelector, NetworkPeer, NetworkPolicy, NetworkPort, NetworkRule, Transport};
 use serde::Deserialize;
@@ -14,6 +15,11 @@ use super::check::{Checker, quote};
 use super::gateway::selector;
 use super::mesh_annotations::{is_audited, unless_audited};
 use super::{code, decode, spelling};
+
+/// The fields of ClusterNetworkPolicy, for suggestions.
+const CLUSTER_POLICY_FIELDS: &str = "tier priority subject ingress egress name action from to protocols namespaces pods \
+    networks nodes domainNames namespaceSelector podSelector tcp udp sctp destinationNamedPort destinationPort number \
+    range start end";
 
 /// The fields of NetworkPolicy and AuthorizationPolicy, for suggestions.
 const POLICY_FIELDS: &str = "podSelector policyTypes ingress egress from to ports namespaceSelector ipBlock cidr except \
@@ -82,8 +88,10 @@ struct Port {
 
 /// Reports an error for each unknown field.
 pub(super) fn reject_unknown_fields(at: &str, rest: &UnknownFields, check: &mut Checker) {
+    let fields =
+        if check.kind() == Some(ObjectKind::ClusterNetworkPolicy) { CLUSTER_POLICY_FIELDS } else { POLICY_FIELDS };
     for name in rest.keys() {
-        let hint = match spelling::nearest(name, POLICY_FIELDS.split(' ')) {
+        let hint = match spelling::nearest(name, fields.split(' ')) {
             Some(meant) if meant == name => " at this place; check its indentation".to_owned(),
             Some(meant) => format!(" (did you mean `{meant}`?)"),
             None => String::new(),
@@ -185,7 +193,7 @@ fn peer(at: &str, peer: Peer, check: &mut Checker) -> NetworkPeer {
     }
 }
 
-fn range(field: &str, text: &str, check: &mut Checker) -> Option<Cidr> {
+pub(super) fn range(field: &str, text: &str, check: &mut Checker) -> Option<Cidr> {
     text.parse().map_err(|message: String| check.refuse(code::VALUE, field, message)).ok()
 }
 

@@ -77,7 +77,7 @@ const UNLISTED: [&str; 7] = [
 
 /// Fields whose whole content is conditions or restrictions, so that no part of it may be ignored.
 const CONDITIONS: &str = "matches filters parentRefs allowedRoutes allowedListeners frontend from to proxyProtocol \
-                          selector podSelector namespaceSelector defaultPolicy endpointSelector";
+                          selector podSelector namespaceSelector defaultPolicy endpointSelector subject";
 
 /// Names that are too common to show that an unknown field holds a restriction.
 const COMMON: [&str; 6] = ["type", "value", "port", "weight", "namespace", "options"];
@@ -102,6 +102,7 @@ fn narrowing(kind: ObjectKind) -> impl Iterator<Item = (&'static str, &'static s
         ObjectKind::Namespace | ObjectKind::Pod => &[("metadata", &["labels"])],
         ObjectKind::AuthorizationPolicy => &[("spec", &["targetRefs", "rules", "action"])],
         ObjectKind::NetworkPolicy => &[("spec", &["podSelector", "policyTypes", "ingress", "egress"])],
+        ObjectKind::ClusterNetworkPolicy => &[("spec", &["tier", "priority", "subject", "ingress", "egress"])],
         ObjectKind::RoutePolicy => &[("spec", &["targetRefs"])],
         ObjectKind::InferencePool => &[("spec", &["endpointPickerRef"])],
         ObjectKind::XBackend => &[("spec", &["tls"]), ("spec.tls.validation", &["subjectAltNames"])],

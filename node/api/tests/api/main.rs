@@ -4,6 +4,7 @@
 
 mod authorization;
 mod backend_tls;
+mod cluster_policies;
 mod directory;
 mod experimental;
 mod inference_pools;

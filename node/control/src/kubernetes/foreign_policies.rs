@@ -144,6 +144,8 @@ struct Knowledge {
     kinds: [KindState; KINDS.len()],
     /// The policies of all kinds.
     all: Arc<Policies>,
+    /// `all`, and the policies that only newer peers enforce. `None` if there are none of those.
+    with_enforced: Option<Arc<Policies>>,
     checked: Option<Instant>,
 }
 
@@ -151,6 +153,7 @@ struct Knowledge {
 struct KindState {
     /// `None` if they are unknown.
     policies: Option<Policies>,
+    enforced: Policies,
     failures: u32,
     is_logged: bool,
 }
@@ -160,11 +163,22 @@ impl Knowledge {
     fn update(&mut self, results: &[Result<Listed, CheckError>], began: Instant) {
         for ((kind, state), result) in KINDS.into_iter().zip(&mut self.kinds).zip(results) {
             match result {
-                Ok(listed) => *state = KindState { policies: Some(listed.policies.clone()), ..KindState::default() },
+                Ok(listed) => {
+                    *state = KindState {
+                        policies: Some(listed.policies.clone()),
+                        enforced: listed.enforced.clone(),
+                        ..KindState::default()
+                    }
+                }
                 Err(error) => state.fail(kind, error),
             }
         }
         let all = Policies::merge(self.kinds.iter().filter_map(|kind| kind.policies.as_ref()));
+        let enforced = Policies::merge(self.kinds.iter().map(|kind| &kind.enforced));
+        let with_enforced = (!enforced.is_empty()).then(|| Policies::merge([&all, &enforced].into_iter()));
+        if self.with_enforced.as_deref() != with_enforced.as_ref() {
+            self.with_enforced = with_enforced.map(Arc::new);
+        }
         if *self.all != all {
             self.all = Arc::new(all);
         }
@@ -184,6 +198,7 @@ impl Knowledge {
         }
         .map(|kinds| format!("the cluster may have {kinds}, which the reconciler cannot list"));
         policies.known = (!self.all.is_empty()).then(|| Arc::clone(&self.all) as Arc<dyn PolicyScopes>);
+        policies.known_with_older_peers = self.with_enforced.clone().map(|it| it as Arc<dyn PolicyScopes>);
         policies.checked = self.checked;
         policies
     }

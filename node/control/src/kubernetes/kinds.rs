@@ -44,11 +44,16 @@ pub(super) const KINDS: &[WatchedKind] = &{
 
 impl WatchedKind {
     /// Whether `error` denies access to a kind that the role of an earlier release does not list. Without an object of
-    /// such a kind nothing opens, so the rest of the configuration can be published.
+    /// such a kind nothing opens that the earlier release kept closed, so the rest of the configuration can be published.
     pub(super) fn is_denied_and_optional(&self, error: &str) -> bool {
         let is_experimental = self.kind.group() == "gateway.networking.x-k8s.io";
-        let is_later =
-            matches!(self.kind, ObjectKind::ClusterTrustBundle | ObjectKind::ServiceImport | ObjectKind::InferencePool);
+        let is_later = matches!(
+            self.kind,
+            ObjectKind::ClusterTrustBundle
+                | ObjectKind::ServiceImport
+                | ObjectKind::InferencePool
+                | ObjectKind::ClusterNetworkPolicy
+        );
         (is_experimental || is_later) && error.contains("is forbidden")
     }
 
@@ -78,6 +83,7 @@ impl WatchedKind {
             | ObjectKind::IngressClass
             | ObjectKind::Namespace
             | ObjectKind::NetworkPolicy
+            | ObjectKind::ClusterNetworkPolicy
             | ObjectKind::ExperimentalListenerSet
             | ObjectKind::GatewayParameters => WatchPolicy::Nothing,
             ObjectKind::Service | ObjectKind::EndpointSlice => WatchPolicy::Own,

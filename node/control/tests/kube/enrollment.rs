@@ -37,21 +37,26 @@ fn cart(snapshot: &Snapshot, objects: &Objects) -> Option<PodMesh> {
 
 /// Installs a kind of policy, and returns its `apiVersion`.
 async fn add_kind(objects: &Objects, group: &str, kind: &str, scope: &str) -> String {
+    add_kind_in(objects, group, "v3", kind, scope).await
+}
+
+async fn add_kind_in(objects: &Objects, group: &str, version: &str, kind: &str, scope: &str) -> String {
     let any = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
     let plural = kind.to_lowercase().replace("policy", "policies");
     let spec = json!({
         "group": group, "scope": scope, "names": {"kind": kind, "plural": plural},
-        "versions": [{"name": "v3", "served": true, "storage": true, "schema": any}],
+        "versions": [{"name": version, "served": true, "storage": true, "schema": any}],
     });
-    let crd = json!({"metadata": {"name": format!("{plural}.{group}")}, "spec": spec});
+    let approval = json!({"api-approved.kubernetes.io": "unapproved, for a test"});
+    let crd = json!({"metadata": {"name": format!("{plural}.{group}"), "annotations": approval}, "spec": spec});
     objects.put("/apis/apiextensions.k8s.io/v1/customresourcedefinitions", crd).await;
     let poller = Poller::new(TIMEOUT);
-    for (path, wanted) in [(format!("/apis/{group}/v3"), plural), ("/apis".to_owned(), format!("\"{group}\""))] {
+    for (path, wanted) in [(format!("/apis/{group}/{version}"), plural), ("/apis".to_owned(), format!("\"{group}\""))] {
         while !objects.send("GET", &path, Value::Null).await.is_ok_and(|served| served.contains(&wanted)) {
             poller.pause(|| format!("{kind} is served")).await;
         }
     }
-    format!("{group}/v3")
+    format!("{group}/{version}")
 }
 
 async fn add_cilium_policy(objects: &Objects) {
@@ -96,6 +101,46 @@ async fn a_namespace_is_checked_before_its_enrollment_and_watched_after_it() {
     leading.until(&applied, "its own policy refuses it", |snapshot| !is_strict(snapshot, &late)).await;
     assert!(added.elapsed() < Duration::from_secs(5), "only the regular check found the policy");
     assert!(is_strict(&applied.held().1, &early));
+    leading.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn a_cluster_network_policy_blocks_enrollment_only_while_meshgate_cannot_enforce_it() {
+    let server = Server::separate("cluster-policies");
+    let (plain, by_name) = (strict_namespace(&server, "plain").await, strict_namespace(&server, "by-name").await);
+    let kind = "ClusterNetworkPolicy";
+    let version = add_kind_in(&plain, "policy.networking.k8s.io", "v1alpha2", kind, "Cluster").await;
+    for (objects, peer) in [(&plain, json!({"namespaces": {}})), (&by_name, json!({"domainNames": ["a.example"]}))] {
+        let subject = json!({"namespaces": {"matchLabels": {"kubernetes.io/metadata.name": objects.namespace}}});
+        let spec =
+            json!({"tier": "Admin", "priority": 1, "subject": subject, "egress": [{"action": "Accept", "to": [peer]}]});
+        let policy =
+            json!({"apiVersion": version, "kind": kind, "metadata": {"name": objects.namespace}, "spec": spec});
+        objects.put(&format!("/apis/{version}/clusternetworkpolicies"), policy).await;
+    }
+    let watches = watching(&Kubernetes { ambient: true, ..server.config(server.port) }).await;
+    let applied = Applied::default();
+    applied.set_older_peers(&["n1"]);
+    let leading =
+        lead_with(Settings { ambient: AmbientMode::Enabled, ..Settings::default() }, &watches.source, 1, &applied);
+    let is_refused = |snapshot: &Snapshot, of: &Objects| {
+        let policy = format!("clusternetworkpolicies.policy.networking.k8s.io/{}", of.namespace);
+        cart(snapshot, of).and_then(|pod| pod.refused).is_some_and(|why| why.contains(&policy))
+    };
+    leading
+        .until(&applied, "both are refused", |snapshot| is_refused(snapshot, &plain) && is_refused(snapshot, &by_name))
+        .await;
+
+    applied.set_older_peers(&[]);
+    leading
+        .until(&applied, "the strict pod", |snapshot| {
+            cart(snapshot, &plain).is_some_and(|pod| pod.mode == MeshMode::Strict)
+        })
+        .await;
+    let (_, snapshot) = applied.held();
+    assert!(snapshot.get(&Key::new(Kind::CLUSTER_NETWORK_POLICY, "", &plain.namespace)).is_some());
+    assert!(is_refused(&snapshot, &by_name));
     leading.end().await;
 }
 

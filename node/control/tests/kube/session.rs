@@ -1,5 +1,6 @@
 //! From the API server to commits, over two terms.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -24,7 +25,14 @@ use super::server::{Objects, Server, UP};
 
 /// Stands for the replica.
 #[derive(Clone, Default)]
-pub struct Applied(Arc<Mutex<(SnapshotId, Snapshot)>>);
+pub struct Applied(Arc<Mutex<(SnapshotId, Snapshot)>>, Arc<Mutex<BTreeSet<String>>>);
+
+impl Applied {
+    /// Sets the peers that lack the feature of ClusterNetworkPolicies.
+    pub fn set_older_peers(&self, names: &[&str]) {
+        *self.1.lock().unwrap() = names.iter().map(ToString::to_string).collect();
+    }
+}
 
 impl ReplicaView for Applied {
     fn held(&self) -> (SnapshotId, Snapshot) {
@@ -35,6 +43,10 @@ impl ReplicaView for Applied {
     }
     fn newest(&self) -> SnapshotId {
         self.head()
+    }
+    fn peers_without(&self, feature: u32) -> BTreeSet<String> {
+        let is_lacking = feature == meshgate_core::snapshot::feature::CLUSTER_NETWORK_POLICIES;
+        if is_lacking { self.1.lock().unwrap().clone() } else { BTreeSet::new() }
     }
 }
 

@@ -12,6 +12,7 @@ const INFERENCE: &str = "inference.networking.k8s.io";
 const MESHGATE: &str = "meshgate.dev";
 const MULTICLUSTER: &str = "multicluster.x-k8s.io";
 const NETWORKING: &str = "networking.k8s.io";
+const NETWORK_POLICY: &str = "policy.networking.k8s.io";
 
 enum Scope {
     Namespaced,
@@ -92,6 +93,8 @@ kinds! {
     ClusterTrustBundle: "ClusterTrustBundle", CERTIFICATES, ["v1", "v1beta1"], "clustertrustbundles", [], Cluster;
     ServiceImport: "ServiceImport", MULTICLUSTER, ["v1beta1", "v1alpha1"], "serviceimports", ["svcim"], Namespaced;
     InferencePool: "InferencePool", INFERENCE, ["v1"], "inferencepools", ["infpool"], Namespaced;
+    ClusterNetworkPolicy: "ClusterNetworkPolicy", NETWORK_POLICY, ["v1beta1", "v1alpha2"], "clusternetworkpolicies",
+        ["cnp"], Cluster;
 }
 
 impl ObjectKind {

@@ -91,6 +91,7 @@ impl Object {
             | Spec::Pod(_)
             | Spec::Mesh(_)
             | Spec::NetworkPolicy(_)
+            | Spec::ClusterNetworkPolicy(_)
             | Spec::AuthorizationPolicy(_) => Vec::new(),
         }
     }

@@ -1,6 +1,7 @@
 //! An object of any kind, and the rejection of one.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use super::{
     AuthorizationPolicy, ConfigMap, Gateway, GatewayParameters, InferencePool, Ingress, Meta, ObjectRef, Pod, Route,
@@ -10,6 +11,7 @@ use crate::intent::{
     BackendTlsPolicy, BackendTrafficPolicy, Certificate, EndpointSlice, GatewayClass, IngressClass, ListenerSet,
     Passwords, ReferenceGrant, TelemetryPolicy, TrustBundle, XBackend,
 };
+use crate::resource::ClusterNetworkPolicy;
 use crate::snapshot;
 
 /// A change of one object: new or changed (`Some`), or gone (`None`).
@@ -101,6 +103,8 @@ pub enum Spec {
     ServiceImport(Box<Service>),
     /// An InferencePool.
     InferencePool(Box<InferencePool>),
+    /// A ClusterNetworkPolicy, as peers evaluate it.
+    ClusterNetworkPolicy(Arc<ClusterNetworkPolicy>),
 }
 
 impl Spec {

@@ -63,6 +63,8 @@ features! {
     pub TAP_OUTCOME_FILTER = 78;
     /// The endpoint pickers of a route's InferencePools.
     pub(crate) ENDPOINT_PICKERS = 79;
+    /// ClusterNetworkPolicies.
+    pub CLUSTER_NETWORK_POLICIES = 80;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.

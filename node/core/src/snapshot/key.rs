@@ -73,13 +73,20 @@ impl Kind {
     pub const NODE_SET: Kind = Kind::Other(40);
     /// The resources among which the [deleted Nodes](super::RemovedNode) are divided.
     pub const REMOVED_NODES: Kind = Kind::Other(42);
+    /// A [`ClusterNetworkPolicy`](crate::resource::ClusterNetworkPolicy). Its namespace is empty.
+    pub const CLUSTER_NETWORK_POLICY: Kind = Kind::Other(44);
 
     /// Whether this version can read resources of this kind.
     pub fn is_known(self) -> bool {
         !matches!(self, Kind::Other(_))
             || matches!(
                 self,
-                Kind::CLASS_DEFAULTS | Kind::ADDRESS_PLAN | Kind::NODE | Kind::NODE_SET | Kind::REMOVED_NODES
+                Kind::CLASS_DEFAULTS
+                    | Kind::ADDRESS_PLAN
+                    | Kind::NODE
+                    | Kind::NODE_SET
+                    | Kind::REMOVED_NODES
+                    | Kind::CLUSTER_NETWORK_POLICY
             )
     }
 
@@ -180,6 +187,7 @@ impl Kind {
             Kind::NODE => "Node",
             Kind::NODE_SET => "NodeSet",
             Kind::REMOVED_NODES => "RemovedNodes",
+            Kind::CLUSTER_NETWORK_POLICY => "ClusterNetworkPolicy",
             Kind::Other(_) => "Unknown",
         }
     }
@@ -215,6 +223,7 @@ impl fmt::Display for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match Frontend::of(self) {
             Some(frontend) => frontend.fmt(f),
+            None if self.kind == Kind::CLUSTER_NETWORK_POLICY => write!(f, "{} {}", self.kind.name(), self.name),
             None => write!(f, "{} {}/{}", self.kind.name(), self.namespace, self.name),
         }
     }

@@ -108,22 +108,32 @@ impl LabelSelector {
     /// Whether the selector matches a namespace. If its labels are [incomplete](Labels::INCOMPLETE), a missing label
     /// meets no requirement.
     pub(crate) fn selects_namespace<'l>(&self, value: impl Fn(&str) -> Option<&'l str>) -> bool {
-        let is_known = |requirement: &LabelRequirement| match requirement {
-            LabelRequirement::NotIn(name, _) | LabelRequirement::DoesNotExist(name) => value(name).is_some(),
-            LabelRequirement::In(..) | LabelRequirement::Exists(_) => true,
-        };
+        let is_known = |requirement: &LabelRequirement| value(requirement.label()).is_some();
         self.selects_by(&value) && (value(Labels::INCOMPLETE).is_none() || self.requirements.iter().all(is_known))
     }
 
     /// Like [`LabelSelector::selects`], with a function that looks up labels by name.
     pub(crate) fn selects_by<'l>(&self, value: impl Fn(&str) -> Option<&'l str>) -> bool {
-        let one_of = |values: &[String], value: &str| values.iter().any(|known| known == value);
-        self.requirements.iter().all(|requirement| match requirement {
-            LabelRequirement::In(name, values) => value(name).is_some_and(|value| one_of(values, value)),
-            LabelRequirement::NotIn(name, values) => value(name).is_none_or(|value| !one_of(values, value)),
-            LabelRequirement::Exists(name) => value(name).is_some(),
-            LabelRequirement::DoesNotExist(name) => value(name).is_none(),
-        })
+        self.requirements.iter().all(|requirement| requirement.is_met_by(value(requirement.label())))
+    }
+}
+
+impl LabelRequirement {
+    /// The name of the label that it tests.
+    pub(crate) fn label(&self) -> &str {
+        let (Self::In(name, _) | Self::NotIn(name, _) | Self::Exists(name) | Self::DoesNotExist(name)) = self;
+        name
+    }
+
+    /// `value` is `None` if the object lacks the label.
+    pub(crate) fn is_met_by(&self, value: Option<&str>) -> bool {
+        let is_among = |values: &[String]| value.is_some_and(|value| values.iter().any(|known| known == value));
+        match self {
+            LabelRequirement::In(_, values) => is_among(values),
+            LabelRequirement::NotIn(_, values) => !is_among(values),
+            LabelRequirement::Exists(_) => value.is_some(),
+            LabelRequirement::DoesNotExist(_) => value.is_none(),
+        }
     }
 }
 

@@ -78,6 +78,7 @@ impl Mesh {
     pub(super) fn put_policy(&mut self, key: &Key, resource: Option<&Arc<Resource>>) {
         let is_enforced = |resource: &&Arc<Resource>| match &***resource {
             Resource::NetworkPolicy(policy) => !policy.audit,
+            Resource::ClusterNetworkPolicy(policy) => !policy.audit,
             Resource::AuthorizationPolicy(policy) => !policy.audit,
             _ => true,
         };

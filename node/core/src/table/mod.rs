@@ -10,6 +10,7 @@ mod applied;
 mod attachments;
 mod capture_plan;
 mod client;
+mod cluster_policies;
 mod exposed;
 mod gateway;
 mod head_sizes;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::verdict::{Denial, PolicyVerdict};
-use crate::snapshot::{InspectedRequest, Key, Readings, RequestMatch};
+use crate::snapshot::{InspectedRequest, Key, Kind, Readings, RequestMatch};
 
 /// The decision about one request or connection. The default allows it, because no policy applies.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -25,6 +25,11 @@ impl Ruling {
     #[inline]
     pub fn result(&self) -> Result<(), Denial> {
         self.denial.map_or(Ok(()), Err)
+    }
+
+    /// Whether a client's connection attempt must get no response, as the API of ClusterNetworkPolicy demands.
+    pub fn is_silent_denial(&self) -> bool {
+        self.denial.is_some() && self.policy.as_ref().is_some_and(|policy| policy.kind == Kind::CLUSTER_NETWORK_POLICY)
     }
 
     /// The decision about traffic that must also pass a later check, which is not made after a denial.

@@ -1,7 +1,7 @@
-//! Evaluates NetworkPolicies and AuthorizationPolicies for connections to pods and Gateways.
+//! Evaluates network policies and AuthorizationPolicies for connections to pods and Gateways.
 //!
-//! NetworkPolicies apply to captured connections, and to Gateways that have a network identity. The pod network enforces
-//! them for all others. AuthorizationPolicies apply to all traffic that passes through meshgate.
+//! NetworkPolicies and ClusterNetworkPolicies apply to captured connections, and to Gateways that have a network identity.
+//! The pod network enforces them for all others. AuthorizationPolicies apply to all traffic that passes through meshgate.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
@@ -9,10 +9,10 @@ use std::sync::Arc;
 use smallvec::SmallVec;
 
 use super::permission::{Permission, Ruling};
-use super::policy_set::{ConnectionSide, DialledPort, KeyedWorkload, Policies, PolicyCounts, Target};
+use super::policy_set::{ConnectionSide, DialledPort, Direction, KeyedWorkload, Policies, PolicyCounts, Target};
 use super::verdict::{Denial, PolicyVerdict};
 use super::{Endpoint, Table};
-use crate::snapshot::{ForeignPolicy, Key, Principal, Transport, Workload};
+use crate::snapshot::{ForeignPolicy, Key, Kind, Principal, Transport, Workload};
 
 /// The source of a connection to a pod.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -203,12 +203,12 @@ impl Table {
             Destination::Pod(pod) => (Some(pod).filter(has), !has(&pod)),
             called => (None, matches!(called, Destination::New(_))),
         };
-        let to = ConnectionSide { address: flow.to.ip(), pod, gateway: None };
-        // A pod may always reach itself and its own node.
+        let to = ConnectionSide { pod, is_unknown_pod: is_new, ..ConnectionSide::at(flow.to.ip()) };
+        // A pod may always reach itself, and only a ClusterNetworkPolicy can keep it from its own node.
         let itself = to.pod.is_some_and(|(pod, _)| pod == client.0);
         let node = to.pod.is_none() && !is_new && flow.to_own_node && flow.node == Some(client.1.node.as_str());
-        let isolating = policies.isolating(client, to, flow.port_of(pod), |policy| policy.egress.as_deref());
-        match isolating.filter(|_| !itself && !node) {
+        let denying = policies.denying(Direction::Egress, client, to, flow.port_of(pod));
+        match denying.filter(|policy| !(itself || node && policy.kind == Kind::NetworkPolicy)) {
             None => Ok(()),
             Some(_) if is_new => Err(Denial::UnknownPod.into()),
             Some(policy) => Err(Ruling::by(policy, Some(Denial::Egress))),
@@ -229,18 +229,17 @@ impl Table {
             Destination::New(_) | Destination::Other => flow.node,
         };
         let client = match flow.origin {
-            Origin::Client(address) => Some(ConnectionSide { address, pod: client_pod, gateway: None }),
+            Origin::Client(address) => Some(ConnectionSide {
+                pod: client_pod,
+                is_unknown_pod: client_pod.is_none(),
+                ..ConnectionSide::at(address)
+            }),
             // A node may always reach its own pods.
-            Origin::Node(node, address) => {
-                (runs_on != Some(node)).then_some(ConnectionSide { address, pod: None, gateway: None })
-            }
+            Origin::Node(node, address) => (runs_on != Some(node)).then_some(ConnectionSide::at(address)),
             Origin::Gateways(all) => {
                 all.first().and_then(|gateway| self.mesh.network_identities.get(gateway)).map(|identity| {
-                    ConnectionSide {
-                        address: gateway_node.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
-                        pod: None,
-                        gateway: Some(identity),
-                    }
+                    let address = gateway_node.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+                    ConnectionSide { gateway: Some(identity), ..ConnectionSide::at(address) }
                 })
             }
         };
@@ -253,8 +252,7 @@ impl Table {
             Destination::New(_) | Destination::Other => return Permission::default(),
         };
         if let Some(client) = client.filter(|client| client.pod.is_none_or(|(client, _)| client != pod.0))
-            && let Some(policy) =
-                policies.isolating(pod, client, flow.port_of(Some(pod)), |policy| policy.ingress.as_deref())
+            && let Some(policy) = policies.denying(Direction::Ingress, pod, client, flow.port_of(Some(pod)))
         {
             return Ruling::by(policy, Some(Denial::Ingress)).into();
         }

@@ -1,16 +1,18 @@
-//! The NetworkPolicies and AuthorizationPolicies of all namespaces, and what those of one pod or Gateway say.
+//! The network and authorization policies of the cluster, and what those of one pod or Gateway say.
 
 use std::net::IpAddr;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
+use super::cluster_policies::{ClusterPolicies, has_deny};
 use super::ingress_hosts::is_class;
 use super::permission::{Cases, Permission, Ruling};
 use super::shared::SharedMap;
 use super::verdict::Denial;
-use crate::resource::Resource;
+use crate::resource::{ClusterNetworkPolicy, Resource, Tier};
 use crate::snapshot::{
     AuthorizationRules, AuthorizationTarget, Key, Kind, LabelSelector, Labels, NetworkIdentity, NetworkPeer,
-    NetworkPolicy, NetworkPort, NetworkRule, Principal, TrafficRule, Transport, Workload,
+    NetworkPort, NetworkRule, Principal, TrafficRule, Transport, Workload,
 };
 
 /// The port on which an IngressClass terminates TLS or passes it through.
@@ -24,6 +26,7 @@ pub(super) struct Policies {
     by_namespace: SharedMap<Arc<str>, Arc<Vec<Arc<Policy>>>>,
     /// The policies of any namespace that target an IngressClass, sorted by key.
     of_classes: Arc<Vec<Arc<Policy>>>,
+    pub(super) cluster: ClusterPolicies,
     pub(super) counts: PolicyCounts,
     /// Replaced whenever an input of policy evaluation changes.
     pub(super) stamp: Arc<()>,
@@ -53,8 +56,9 @@ pub(super) struct Authorization<'t> {
 /// The number of policies of each kind.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct PolicyCounts {
+    /// NetworkPolicies and ClusterNetworkPolicies.
     pub(super) network: isize,
-    /// NetworkPolicies that restrict egress.
+    /// Those of them that restrict egress.
     pub(super) egress: isize,
     pub(super) authorization: isize,
     /// AuthorizationPolicies with a condition on headers.
@@ -64,6 +68,11 @@ pub(super) struct PolicyCounts {
 }
 
 impl PolicyCounts {
+    fn add_cluster_policy(&mut self, policy: &ClusterNetworkPolicy, by: isize) {
+        self.network += by;
+        self.egress += by * isize::from(has_deny(&policy.egress));
+    }
+
     fn add(&mut self, policy: &Policy, by: isize) {
         if let Resource::NetworkPolicy(policy) = &*policy.resource {
             self.network += by;
@@ -87,7 +96,35 @@ pub(super) struct ConnectionSide<'t> {
     pub(super) pod: Option<KeyedWorkload<'t>>,
     /// The pod that a Gateway counts as.
     pub(super) gateway: Option<&'t NetworkIdentity>,
+    /// The address may be that of a pod which is not published yet.
+    pub(super) is_unknown_pod: bool,
 }
+
+impl ConnectionSide<'_> {
+    /// An address that is known not to be a pod's.
+    pub(super) fn at(address: IpAddr) -> Self {
+        ConnectionSide { address, pod: None, gateway: None, is_unknown_pod: false }
+    }
+}
+
+/// The direction of a connection, as the pod that a policy selects sees it.
+#[derive(Clone, Copy)]
+pub(super) enum Direction {
+    Ingress,
+    Egress,
+}
+
+impl Direction {
+    pub(super) fn choose<T>(self, ingress: T, egress: T) -> T {
+        match self {
+            Direction::Ingress => ingress,
+            Direction::Egress => egress,
+        }
+    }
+}
+
+/// The result of one tier of network policies. A decision ends the evaluation, and names the policy if it denies.
+pub(super) type TierOutcome<'t> = ControlFlow<Option<&'t Arc<Key>>>;
 
 /// The port that a connection goes to.
 #[derive(Clone, Copy)]
@@ -116,6 +153,13 @@ impl Policies {
         self.invalidate();
         if key.kind == Kind::Namespace {
             self.namespaces.set(Arc::clone(&key.name), resource.cloned());
+            return;
+        }
+        if key.kind == Kind::CLUSTER_NETWORK_POLICY {
+            let policy =
+                resource.and_then(|it| if let Resource::ClusterNetworkPolicy(it) = &**it { Some(it) } else { None });
+            self.cluster.put(key, policy).inspect(|before| self.counts.add_cluster_policy(before, -1));
+            policy.inspect(|policy| self.counts.add_cluster_policy(policy, 1));
             return;
         }
         let Some(policies) = self.by_namespace.get_or_default(&key.namespace) else { return };
@@ -164,25 +208,41 @@ impl Policies {
         self.by_namespace.values().flat_map(|policies| policies.iter()).filter_map(|policy| policy.as_authorization())
     }
 
-    /// Whether any policy could restrict inbound traffic to a pod in the namespace. NetworkPolicies count only if
-    /// `network` is set.
+    /// Whether any policy could restrict inbound traffic to a pod in the namespace. NetworkPolicies and
+    /// ClusterNetworkPolicies count only if `network` is set.
     pub(super) fn may_select_pods(&self, namespace: &str, network: bool) -> bool {
-        self.of(namespace).any(|policy| match &*policy.resource {
-            Resource::NetworkPolicy(policy) => network && policy.ingress.is_some(),
-            Resource::AuthorizationPolicy(policy) => matches!(policy.target, AuthorizationTarget::Pods(_)),
-            _ => false,
-        })
+        network && self.cluster_may_deny_ingress(namespace)
+            || self.of(namespace).any(|policy| match &*policy.resource {
+                Resource::NetworkPolicy(policy) => network && policy.ingress.is_some(),
+                Resource::AuthorizationPolicy(policy) => matches!(policy.target, AuthorizationTarget::Pods(_)),
+                _ => false,
+            })
     }
 
-    /// The first of the NetworkPolicies that select a pod, unless one allows its connection with `other`. `rules` returns
-    /// a policy's rules for the direction in question.
-    pub(super) fn isolating<'t>(
-        &'t self,
+    /// The NetworkPolicy or ClusterNetworkPolicy that denies a pod's connection with `other`, if one does.
+    pub(super) fn denying(
+        &self,
+        direction: Direction,
+        pod: KeyedWorkload<'_>,
+        other: ConnectionSide<'_>,
+        port: DialledPort<'_>,
+    ) -> Option<&Arc<Key>> {
+        let evaluate = || {
+            self.evaluate_tier(Tier::Admin, direction, pod, other, port)?;
+            self.evaluate_namespace(direction, pod, other, port)?;
+            self.evaluate_tier(Tier::Baseline, direction, pod, other, port)
+        };
+        evaluate().break_value().flatten()
+    }
+
+    /// What the NetworkPolicies that select a pod decide. If none of them allows the connection, the first denies it.
+    fn evaluate_namespace(
+        &self,
+        direction: Direction,
         (pod, workload): KeyedWorkload<'_>,
         other: ConnectionSide<'_>,
         port: DialledPort<'_>,
-        rules: impl Fn(&'t NetworkPolicy) -> Option<&'t [NetworkRule]>,
-    ) -> Option<&'t Arc<Key>> {
+    ) -> TierOutcome<'_> {
         let allows = |rule: &NetworkRule| {
             (rule.peers.is_empty() || rule.peers.iter().any(|peer| self.is_peer(&pod.namespace, peer, other)))
                 && (rule.ports.is_empty() || rule.ports.iter().any(|known| port.matches(known)))
@@ -190,16 +250,18 @@ impl Policies {
         let mut first = None;
         for policy in self.of(&pod.namespace) {
             let Resource::NetworkPolicy(network) = &*policy.resource else { continue };
-            let Some(rules) = rules(network).filter(|_| network.pods.selects(&workload.labels)) else { continue };
+            let rules = direction.choose(&network.ingress, &network.egress).as_ref();
+            let Some(rules) = rules.filter(|_| network.pods.selects(&workload.labels)) else { continue };
             if rules.iter().any(allows) {
-                return None;
+                return ControlFlow::Break(None);
             }
             first = first.or(Some(&policy.key));
         }
-        first
+        if first.is_some() { ControlFlow::Break(first) } else { ControlFlow::Continue(()) }
     }
 
-    fn is_peer(&self, namespace: &str, peer: &NetworkPeer, party: ConnectionSide<'_>) -> bool {
+    /// `namespace` is that of the policy.
+    pub(super) fn is_peer(&self, namespace: &str, peer: &NetworkPeer, party: ConnectionSide<'_>) -> bool {
         match peer {
             NetworkPeer::Pods { namespaces, pods } => {
                 let is_selected = |(pod, workload): KeyedWorkload<'_>| {
@@ -220,10 +282,12 @@ impl Policies {
     }
 
     fn selects_namespace(&self, selector: &LabelSelector, namespace: &str) -> bool {
-        match self.namespaces.get(namespace).map(|resource| &**resource) {
-            Some(Resource::Namespace(labels)) => selector.selects_namespace(|name| labels.get(name)),
-            _ => selector.selects(&Labels::default()),
-        }
+        selector.selects_namespace(|name| self.labels_of(namespace)?.get(name))
+    }
+
+    /// The labels of a namespace, if it is published.
+    pub(super) fn labels_of(&self, namespace: &str) -> Option<&Labels> {
+        if let Resource::Namespace(labels) = &**self.namespaces.get(namespace)? { Some(labels) } else { None }
     }
 
     /// The AuthorizationPolicies of a target that deny, or those that allow.
@@ -285,7 +349,7 @@ impl Policies {
 }
 
 impl DialledPort<'_> {
-    fn matches(self, known: &NetworkPort) -> bool {
+    pub(super) fn matches(self, known: &NetworkPort) -> bool {
         match known {
             NetworkPort::Numbers(of, first, last) => *of == self.transport && (*first..=*last).contains(&self.number),
             NetworkPort::Named(of, name) => {

@@ -113,6 +113,7 @@ impl Table {
             (Kind::Workload, None) => self.put_pod(key, None),
             (Kind::Namespace, Some(Resource::Namespace(_)) | None)
             | (Kind::NetworkPolicy, Some(Resource::NetworkPolicy(_)) | None)
+            | (Kind::CLUSTER_NETWORK_POLICY, Some(Resource::ClusterNetworkPolicy(_)) | None)
             | (Kind::AuthorizationPolicy, Some(Resource::AuthorizationPolicy(_)) | None) => {
                 self.mesh.put_policy(key, resource);
             }

@@ -218,6 +218,7 @@ fn encode(resource: &Resource) -> ExtensionsMessage {
         | Resource::TlsHost(_)
         | Resource::Namespace(_)
         | Resource::NetworkPolicy(_)
+        | Resource::ClusterNetworkPolicy(_)
         | Resource::NamespaceMesh(_)
         | Resource::Unknown => {}
         _ => {}
@@ -282,6 +283,7 @@ pub(super) fn read(kind: Kind, value: &[u8], resource: &mut Resource) -> Decoded
         | Resource::TlsHost(_)
         | Resource::Namespace(_)
         | Resource::NetworkPolicy(_)
+        | Resource::ClusterNetworkPolicy(_)
         | Resource::NamespaceMesh(_)
         | Resource::Unknown
         | Resource::NodeSet(_) => {}

@@ -5,6 +5,7 @@ mod auth;
 mod authentication;
 mod authorization_rules;
 mod client_certificate;
+mod cluster_policy;
 mod compat;
 mod cookie_attributes;
 mod decode;

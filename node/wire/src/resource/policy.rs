@@ -46,7 +46,7 @@ pub(super) fn network_to_proto(policy: &NetworkPolicy) -> pb::NetworkPolicy {
     }
 }
 
-fn rule_to_proto(rule: &NetworkRule) -> pb::NetworkRule {
+pub(super) fn rule_to_proto(rule: &NetworkRule) -> pb::NetworkRule {
     use pb::network_peer::Peer;
     use pb::network_port::Port;
     let peer = |peer: &NetworkPeer| pb::NetworkPeer {
@@ -87,7 +87,7 @@ pub(super) fn network(message: pb::NetworkPolicy) -> Decoded<NetworkPolicy> {
     })
 }
 
-fn rule(message: pb::NetworkRule) -> Decoded<NetworkRule> {
+pub(super) fn rule(message: pb::NetworkRule) -> Decoded<NetworkRule> {
     Ok(NetworkRule { peers: all(message.peers, peer)?, ports: all(message.ports, network_port)? })
 }
 

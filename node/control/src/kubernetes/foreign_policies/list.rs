@@ -16,6 +16,7 @@ use tracing::debug;
 
 use super::kinds::{CALICO, CALICO_STORAGE, KINDS, PolicyKind, PolicyName};
 use super::scope::Policies;
+use super::specs::is_enforced;
 use crate::kubernetes::raw::Raw;
 use crate::kubernetes::reader::explain;
 
@@ -29,6 +30,8 @@ const PAGE: u32 = 1000;
 #[derive(Default)]
 pub(super) struct Listed {
     pub policies: Policies,
+    /// Those that meshgate enforces itself, which are not among `policies`.
+    pub enforced: Policies,
     /// `None` if the kind is not served.
     position: Option<Position>,
 }
@@ -113,7 +116,7 @@ async fn list(
     accepted: &BTreeSet<PolicyName>,
 ) -> kube::Result<Listed> {
     let api: Api<Raw> = Api::all_with(client.clone(), resource);
-    let mut policies = Policies::default();
+    let (mut policies, mut enforced) = (Policies::default(), Policies::default());
     let mut page = ListParams::default().limit(PAGE);
     loop {
         let (items, metadata) = if kind.scope.is_some() {
@@ -130,7 +133,8 @@ async fn list(
                 _ if accepted.contains(&name) => {}
                 Some(namespace) => policies.add_namespaced(namespace, &name.0),
                 None => {
-                    policies.add_cluster_wide(kind.scope.map(|read| read(&policy.value)).unwrap_or_default(), &name.0)
+                    let list = if is_enforced(resource, &policy.value) { &mut enforced } else { &mut policies };
+                    list.add_cluster_wide(kind.scope.map(|read| read(&policy.value)).unwrap_or_default(), &name.0);
                 }
             }
         }
@@ -138,7 +142,7 @@ async fn list(
         if page.continue_token.is_none() {
             let version = metadata.resource_version.unwrap_or_default();
             let position = Position { resource: resource.clone(), version, has_selectors: kind.scope.is_some() };
-            return Ok(Listed { policies, position: Some(position) });
+            return Ok(Listed { policies, enforced, position: Some(position) });
         }
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! A policy is bypassed between two enrolled pods, so it is enough to keep its subjects out of the mesh.
 
+use kube::core::ApiResource;
+use meshgate_core::object::ObjectKind;
 use serde_json::Value;
 
 use super::expression::{self, Subject};
@@ -14,6 +16,16 @@ const CILIUM_NO_PODS: [&str; 4] = ["reserved:host", "reserved:remote-node", "res
 pub(super) fn admin(policy: &Value) -> Scope {
     let subject = &policy["spec"]["subject"];
     subject.get("namespaces").map_or_else(|| namespaces(&subject["pods"]), selector)
+}
+
+/// Whether meshgate enforces a policy itself: a ClusterNetworkPolicy in a version that it reads, without the peers
+/// that only the pod network can resolve.
+pub(super) fn is_enforced(resource: &ApiResource, policy: &Value) -> bool {
+    let kind = ObjectKind::ClusterNetworkPolicy;
+    let mut peers = items(&policy["spec"]["egress"]).iter().flat_map(|rule| items(&rule["to"]));
+    (&*resource.group, &*resource.plural) == (kind.group(), kind.plural())
+        && kind.versions().contains(&&*resource.version)
+        && peers.all(|peer| peer["nodes"].is_null() && peer["domainNames"].is_null())
 }
 
 /// Antrea's ClusterNetworkPolicy. Either the policy or each of its rules has subjects.

@@ -94,6 +94,7 @@ fn shape(kind: ObjectKind) -> Option<StatusLayout> {
         | ObjectKind::GatewayParameters
         | ObjectKind::Pod
         | ObjectKind::NetworkPolicy
+        | ObjectKind::ClusterNetworkPolicy
         | ObjectKind::ExperimentalListenerSet => None,
         _ => None,
     }

@@ -236,6 +236,9 @@ codes! {
     /// One ALLOW rule allows what another leaves out, such as in `notPaths` or `notHosts`, because a request needs to match
     /// only one rule. List all exceptions in one rule, or use a DENY.
     pub(crate) EXCEPTION_CANCELLED = "MG0363", Warning;
+    /// Some peers are too old to enforce ClusterNetworkPolicies, so captured traffic between their nodes is not checked
+    /// against this one. The policy keeps further namespaces out of the ambient mesh until you have upgraded those peers.
+    pub(crate) CLUSTER_POLICY_IGNORED = "MG0364", Warning;
     /// The label `meshgate.dev/mesh` of a namespace or pod has an unknown value, so `strict` applies. Use `permissive`,
     /// `strict` or `"off"`, which needs its quotes in YAML.
     pub MESH_MODE_UNKNOWN = "MG0370", Error;

@@ -100,7 +100,7 @@ const OTHER_CRATES: &[Explanation] = &[
         "MG0016",
         ERROR,
         "A NetworkPolicy, AuthorizationPolicy or RoutePolicy cannot be enforced as written, so it allows no \
-         traffic. Correct the errors in its other findings.",
+         traffic. In a ClusterNetworkPolicy, the affected rules accept nothing or deny everything. Correct the errors in its other findings.",
     ),
     Explanation::new(
         "MG0017",

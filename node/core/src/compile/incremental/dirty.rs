@@ -78,6 +78,7 @@ impl Dirty {
             | ObjectKind::ServiceImport
             | ObjectKind::Pod
             | ObjectKind::NetworkPolicy
+            | ObjectKind::ClusterNetworkPolicy
             | ObjectKind::AuthorizationPolicy => drop(self.standalone.insert(name)),
             ObjectKind::Service => {
                 if !same_shape(old, new) {

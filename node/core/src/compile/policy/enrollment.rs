@@ -106,7 +106,10 @@ impl Enrollments {
     }
 
     /// Sets the policies that would be bypassed. Returns whether everything must now be decided again.
-    pub(crate) fn set_foreign(&mut self, policies: ForeignPolicies) -> bool {
+    pub(crate) fn set_foreign(&mut self, mut policies: ForeignPolicies) -> bool {
+        if policies.has_older_peers {
+            policies.known = policies.known_with_older_peers.take().or(policies.known);
+        }
         self.is_outdated |= !self.foreign.has_policies_of(&policies);
         // A trial does not end before the namespace has been compared with what this check has found.
         if let Some(checked) = policies.checked.filter(|_| !self.is_outdated) {
@@ -114,6 +117,11 @@ impl Enrollments {
         }
         self.foreign = policies;
         self.is_outdated
+    }
+
+    /// Whether some peer does not enforce ClusterNetworkPolicies.
+    pub(crate) fn has_older_peers(&self) -> bool {
+        self.foreign.has_older_peers
     }
 
     /// Whether the object's label may bring a further namespace into the mesh.

@@ -21,6 +21,11 @@ pub struct ForeignPolicies {
     pub unknown: Option<String>,
     /// The other policies, if there are any. Only a new `Arc` counts as a change.
     pub known: Option<Arc<dyn PolicyScopes>>,
+    /// What replaces `known` while there are older peers: it also has the ClusterNetworkPolicies that meshgate enforces.
+    /// `None` if there are none of those.
+    pub known_with_older_peers: Option<Arc<dyn PolicyScopes>>,
+    /// Whether some peer does not enforce ClusterNetworkPolicies.
+    pub has_older_peers: bool,
     /// When the last complete check began.
     pub checked: Option<Instant>,
 }
@@ -28,11 +33,13 @@ pub struct ForeignPolicies {
 impl ForeignPolicies {
     /// Whether there are none.
     pub fn is_empty(&self) -> bool {
-        self.unknown.is_none() && self.known.is_none()
+        self.unknown.is_none() && self.known.is_none() && self.known_with_older_peers.is_none()
     }
 
     pub(super) fn has_policies_of(&self, other: &ForeignPolicies) -> bool {
         let address = |policies: &ForeignPolicies| policies.known.as_ref().map(|known| Arc::as_ptr(known).cast::<()>());
-        self.unknown == other.unknown && address(self) == address(other)
+        self.unknown == other.unknown
+            && self.has_older_peers == other.has_older_peers
+            && address(self) == address(other)
     }
 }

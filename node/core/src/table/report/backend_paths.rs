@@ -137,11 +137,13 @@ impl Table {
             }
             let origin = Origin::Gateways(std::slice::from_ref(gateway));
             let flow = Flow { origin, to, transport: Transport::Tcp, node: node.as_deref(), to_own_node: false };
-            let denial = self.authorize(&flow, None).of_bytes().denial;
+            let ruling = self.authorize(&flow, None).of_bytes().clone();
+            let denial = ruling.denial;
             if denial != Some(Denial::Authorization) && self.policy_on_sending_node(&flow).is_some() {
                 return Some("NetworkPolicy of the pods, depending on the node's address");
             }
             match denial? {
+                Denial::Ingress if ruling.is_silent_denial() => Some("ClusterNetworkPolicy of the pods"),
                 Denial::Ingress => Some("NetworkPolicy of the pods"),
                 Denial::Authorization => Some(AUTHORIZATION),
                 _ => None,

@@ -165,7 +165,7 @@ impl RoutedRequest<'_> {
     pub(super) fn record(&self, scope: &'static str, ruling: &Ruling) -> Result<(), Denial> {
         let effect = match ruling.denial {
             None => "allows this request",
-            Some(Denial::Ingress) if !self.is_captured() => {
+            Some(Denial::Ingress) if !self.is_captured() && !ruling.is_silent_denial() => {
                 "denies this request, unless an ipBlock has the sending node"
             }
             Some(_) => "denies this request",

@@ -117,7 +117,7 @@ impl ConnectError {
 pub(super) struct Search {
     attempts: Attempts,
     started: u64,
-    /// An endpoint has neither accepted nor refused.
+    /// An endpoint has neither accepted nor refused, or a policy demands that it appears so.
     lacks_response: bool,
     wait: EndpointWait,
 }
@@ -219,7 +219,7 @@ impl Layer4Session {
                     Next::Send(attempt, in_flight) => {
                         let next = self.candidate(attempt, in_flight, tls, &view.table, port);
                         self.record_attempt(&next.endpoint, next.via);
-                        let Err(error) = self.authorize(&next, &view.table) else { return Ok(next) };
+                        let Err(error) = self.authorize(&next, &view.table, search) else { return Ok(next) };
                         self.record(search, &next, Outcome::Error(error));
                         continue;
                     }
@@ -251,7 +251,7 @@ impl Layer4Session {
     }
 
     /// Checks that policies and mesh modes let the client reach a candidate, and if so, counts the pick.
-    fn authorize(&mut self, next: &Candidate, table: &Table) -> Result<(), AttemptError> {
+    fn authorize(&mut self, next: &Candidate, table: &Table, search: &mut Search) -> Result<(), AttemptError> {
         if self.awaits_pod_of(&next.endpoint, table) {
             return Err(AttemptError::UnknownPod);
         }
@@ -261,6 +261,7 @@ impl Layer4Session {
         let stream = self.describe(next);
         let ruling = stream.authorize(self.local.context(), table);
         self.record_policy(ruling.policy.clone());
+        search.lacks_response |= ruling.is_silent_denial();
         ruling.result()?;
         let context = self.local.context();
         if !stream.suits_modes(context, table) {

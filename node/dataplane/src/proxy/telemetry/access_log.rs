@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::Duration;
 
-use meshgate_core::snapshot::Key;
+use meshgate_core::snapshot::{Key, Kind};
 use meshgate_core::traffic_filter::OutcomeFilter;
 use meshgate_runtime::telemetry::escape_controls;
 use prometheus_client::collector::Collector;
@@ -61,13 +61,19 @@ enum Message {
     Reopen,
 }
 
+/// The name of a policy in logs and taps.
+pub(super) fn policy_name(policy: &Key) -> String {
+    if policy.namespace.is_empty() { policy.name.to_string() } else { format!("{}/{}", policy.namespace, policy.name) }
+}
+
 /// A line that waits for the writer.
 #[derive(Debug, Serialize)]
 struct Line {
     #[serde(flatten)]
     record: Box<Record>,
-    /// The policy whose rule allowed or denied the traffic, as `namespace/name`. If no rule matched, the first of those
-    /// that select the pod or Gateway. A NetworkPolicy is named only if it denies.
+    /// The policy whose rule allowed or denied the traffic, as `namespace/name`, or as `name` for a ClusterNetworkPolicy.
+    /// If no rule matched, the first of those that select the pod or Gateway. A NetworkPolicy or ClusterNetworkPolicy is
+    /// named only if it denies.
     policy_name: Option<String>,
     /// Why the request has moved to a standby: `no_endpoints`, `unresolved`, `unhealthy` or `unreachable`. Other lines
     /// lack this field.
@@ -136,7 +142,7 @@ impl AccessLog {
     /// Like [`AccessLog::write`], with the policy that has decided and the cause of a move, and perhaps only some fields.
     pub(crate) fn write_selected(
         &self,
-        record: Box<Record>,
+        mut record: Box<Record>,
         policy: Option<Arc<Key>>,
         standby: Option<&'static str>,
         selection: Option<Box<Selection>>,
@@ -144,7 +150,12 @@ impl AccessLog {
         if self.filter.as_ref().is_some_and(|filter| !filter.matches(&record.outcome(), rand::random)) {
             return;
         }
-        let policy_name = policy.map(|policy| format!("{}/{}", policy.namespace, policy.name));
+        if let (Some(kind), Some(policy)) = (&mut record.judged.policy, &policy)
+            && policy.kind == Kind::CLUSTER_NETWORK_POLICY
+        {
+            *kind = policy.kind.name();
+        }
+        let policy_name = policy.as_deref().map(policy_name);
         if let Some(queue) = &self.queue
             && queue.try_send(Message::Write(Line { record, policy_name, standby, selection })).is_err()
         {

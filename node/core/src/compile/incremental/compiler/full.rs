@@ -46,7 +46,11 @@ impl Compiler {
             !alone
                 && !matches!(
                     kind,
-                    Kind::Namespace | Kind::NamespaceMesh | Kind::NetworkPolicy | Kind::AuthorizationPolicy
+                    Kind::Namespace
+                        | Kind::NamespaceMesh
+                        | Kind::NetworkPolicy
+                        | Kind::CLUSTER_NETWORK_POLICY
+                        | Kind::AuthorizationPolicy
                 )
         };
         let gone: Vec<Key> =
@@ -156,9 +160,9 @@ impl Compiler {
         let units: BTreeSet<Key> = self.units.keys().cloned().collect();
         let of_units: BTreeSet<ObjectRef> = units.iter().filter_map(made_from).collect();
         let known = self.reports.objects().chain(self.findings.keys());
-        // Pods, namespaces and Services are not part of a full compilation.
-        let known = known
-            .filter(|object| !matches!(object.kind, ObjectKind::Pod | ObjectKind::Namespace | ObjectKind::Service));
+        // These kinds are not part of a full compilation.
+        let apart = [ObjectKind::Pod, ObjectKind::Namespace, ObjectKind::Service, ObjectKind::ClusterNetworkPolicy];
+        let known = known.filter(|object| !apart.contains(&object.kind));
         let is_reported = |object: &ObjectRef| policies::KINDS.contains(&object.kind);
         let known = known.filter(|object| !is_reported(object));
         let others: BTreeSet<ObjectRef> = known.filter(|object| !of_units.contains(*object)).cloned().collect();

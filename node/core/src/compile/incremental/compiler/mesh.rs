@@ -7,14 +7,19 @@ use super::{Compiler, Delta};
 use crate::compile::objects::convert;
 use crate::compile::policy::authorization::Coverage;
 use crate::compile::route::implicit;
-use crate::compile::{AmbientMode, ForeignPolicies};
+use crate::compile::{AmbientMode, ForeignPolicies, codes};
 use crate::object::{Object, ObjectChange, ObjectKind, ObjectRef, Spec};
 use crate::resource::{Pod, Resource, Route};
 use crate::snapshot::{BackendTarget, Key, Kind, feature};
 
 /// The kinds whose resources or statuses depend on [`MeshFeatures`].
-pub(super) const OF_MESH: [ObjectKind; 4] =
-    [ObjectKind::Pod, ObjectKind::Namespace, ObjectKind::NetworkPolicy, ObjectKind::AuthorizationPolicy];
+pub(super) const OF_MESH: [ObjectKind; 5] = [
+    ObjectKind::Pod,
+    ObjectKind::Namespace,
+    ObjectKind::NetworkPolicy,
+    ObjectKind::ClusterNetworkPolicy,
+    ObjectKind::AuthorizationPolicy,
+];
 
 /// The features in use that need information about pods, their labels and their namespaces' labels.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -25,6 +30,8 @@ pub(super) struct MeshFeatures {
     authorizes: bool,
     /// NetworkPolicies apply to the traffic of some Gateway.
     has_network_identities: bool,
+    /// There are ClusterNetworkPolicies.
+    has_cluster_policies: bool,
 }
 
 impl MeshFeatures {
@@ -34,6 +41,15 @@ impl MeshFeatures {
 
     fn network_policies(self) -> bool {
         self.captures() || self.has_network_identities
+    }
+
+    /// Whether ClusterNetworkPolicies are published.
+    fn cluster_policies(self) -> bool {
+        self.has_cluster_policies && self.network_policies()
+    }
+
+    fn namespaces(self) -> bool {
+        self.captures() || self.cluster_policies()
     }
 
     fn pods(self) -> bool {
@@ -66,6 +82,11 @@ impl Compiler {
         self.enrollments.set_foreign(policies)
     }
 
+    /// Whether the peers get any ClusterNetworkPolicy.
+    pub fn publishes_cluster_policies(&self) -> bool {
+        self.mesh_features.cluster_policies()
+    }
+
     /// Whether these changes may enroll a further namespace, so that the policies should be checked first.
     pub fn may_enroll_namespace(&self, changes: &[ObjectChange]) -> bool {
         changes.iter().filter_map(|(_, object)| object.as_ref()).any(|object| self.enrollments.may_admit(object))
@@ -92,12 +113,16 @@ impl Compiler {
         }
         let authorizes = objects.of(ObjectKind::AuthorizationPolicy).next().is_some();
         let has_network_identities = !self.network_identities.gateways.is_empty();
-        let now = MeshFeatures { coverage: self.coverage(), authorizes, has_network_identities };
+        let has_cluster_policies = objects.of(ObjectKind::ClusterNetworkPolicy).next().is_some();
+        let now = MeshFeatures { coverage: self.coverage(), authorizes, has_network_identities, has_cluster_policies };
         let before = std::mem::replace(&mut self.mesh_features, now);
         let is_outdated = self.enrollments.take_outdated();
         let differs = |kind: &ObjectKind| match kind {
             ObjectKind::Pod => is_outdated || before.pods() != now.pods(),
-            ObjectKind::Namespace => is_outdated || before.captures() != now.captures(),
+            ObjectKind::Namespace => {
+                is_outdated || before.namespaces() != now.namespaces() || before.captures() != now.captures()
+            }
+            ObjectKind::ClusterNetworkPolicy => is_outdated || before.cluster_policies() != now.cluster_policies(),
             ObjectKind::NetworkPolicy => before.network_policies() != now.network_policies(),
             _ => before.coverage != now.coverage,
         };
@@ -112,6 +137,7 @@ impl Compiler {
             match name.kind {
                 ObjectKind::Pod => self.compile_pod(name, delta),
                 ObjectKind::NetworkPolicy => self.compile_network_policy(name, delta),
+                ObjectKind::ClusterNetworkPolicy => self.compile_cluster_policy(name, delta),
                 _ => {}
             }
         }
@@ -160,7 +186,7 @@ impl Compiler {
         if affects_pods {
             changed.extend(objects.in_namespace(ObjectKind::Pod, &name.name).map(|pod| pod.meta.object.clone()));
         }
-        let object = object.filter(|_| self.mesh_features.captures());
+        let object = object.filter(|_| self.mesh_features.namespaces());
         let resource = object.map(|object| Resource::Namespace(object.meta.labels.iter().collect()));
         self.reports.set_findings(name, findings);
         self.put(delta, key(Kind::Namespace, name), resource);
@@ -197,6 +223,21 @@ impl Compiler {
             _ => None,
         };
         self.put(delta, key(Kind::NetworkPolicy, name), resource);
+    }
+
+    fn compile_cluster_policy(&mut self, name: &ObjectRef, delta: &mut Delta) {
+        let resource = match self.world.objects.named(name).map(|object| &object.spec) {
+            Some(Spec::ClusterNetworkPolicy(policy)) if self.mesh_features.cluster_policies() => {
+                Some(Resource::ClusterNetworkPolicy(Arc::clone(policy)))
+            }
+            _ => None,
+        };
+        let message =
+            "is not enforced by the peers of version 0.3.0 or earlier, which `meshctl peers` lists; upgrade them";
+        let is_ignored = resource.is_some() && self.enrollments.has_older_peers();
+        let finding = is_ignored.then(|| codes::CLUSTER_POLICY_IGNORED.at(name, "", message));
+        self.reports.set_findings(name, Vec::from_iter(finding));
+        self.put(delta, key(Kind::CLUSTER_NETWORK_POLICY, name), resource);
     }
 }
 

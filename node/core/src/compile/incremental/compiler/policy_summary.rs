@@ -39,8 +39,7 @@ impl Compiler {
         };
         summary.targets.extend(self.world.objects.policy_links.of(name).map(ObjectRef::reference));
         if let Some(selector) = pod_selector(policy) {
-            let is_for_all = selector.requirements.is_empty();
-            summary.targets.push(if is_for_all { "all pods".to_owned() } else { format!("pods {selector}") });
+            summary.targets.push(selected("pods", selector));
             // Pods are not watched for a policy that is left to the pod network.
             if self.reason_not_served(name).is_none() {
                 summary.pods = Some(self.pods_matching(&name.namespace, selector).len());
@@ -48,6 +47,14 @@ impl Compiler {
             if summary.pods == Some(0) && summary.why_inactive.is_none() {
                 summary.why_inactive = Some("its selector matches no pod".to_owned());
             }
+        } else if let Spec::ClusterNetworkPolicy(cluster) = &policy.spec {
+            summary.targets.push(format!(
+                "{} in {}",
+                selected("pods", &cluster.pods),
+                selected("namespaces", &cluster.namespaces)
+            ));
+            let subjects = self.world.objects.of(ObjectKind::Pod).filter(|pod| self.is_subject(policy, pod));
+            summary.pods = summary.why_inactive.is_none().then(|| subjects.count());
         } else if name.kind == ObjectKind::AuthorizationPolicy {
             let gateways = targets(policy).into_iter().filter_map(|target| target.object(&name.namespace));
             let why_inactive = |target: ObjectRef| {
@@ -94,9 +101,7 @@ impl Compiler {
                 let is_for_listener = policy.meta.object.kind == ObjectKind::RoutePolicy && target.section.is_some();
                 target.object(namespace).is_some_and(|it| it == *name || !is_for_listener && related.contains(&it))
             };
-            let mut pods = pods.iter().filter(|pod| pod.meta.object.namespace == *namespace);
-            targets(policy).iter().any(covers)
-                || pod_selector(policy).is_some_and(|selector| pods.any(|pod| selects(selector, pod)))
+            targets(policy).iter().any(covers) || pods.iter().any(|pod| self.is_subject(policy, pod))
         };
         let targeting = all.filter_map(|name| self.declared(name)).filter(applies);
         let mut found = BTreeSet::from_iter(targeting.map(|policy| policy.meta.object.clone()));
@@ -105,6 +110,17 @@ impl Compiler {
         found.extend(self.bound_policies(name).iter().map(|key| attached::policy_name(&key.namespace, &key.name)));
         found.retain(|policy| self.declared(policy).is_some());
         found
+    }
+
+    /// Whether a policy's selectors match a pod.
+    fn is_subject(&self, policy: &Object, pod: &Object) -> bool {
+        let namespace = &pod.meta.object.namespace;
+        let Spec::ClusterNetworkPolicy(cluster) = &policy.spec else {
+            return policy.meta.object.namespace == *namespace
+                && pod_selector(policy).is_some_and(|it| selects(it, pod));
+        };
+        let namespace = self.world.objects.get(ObjectKind::Namespace, "", namespace);
+        cluster.namespaces.selects_by(|name| namespace?.meta.labels.get(name)) && selects(&cluster.pods, pod)
     }
 
     /// The object itself, its Gateways and its backends.
@@ -155,6 +171,10 @@ pub(super) fn has_rules(name: &ObjectRef) -> bool {
 fn selects(selector: &LabelSelector, pod: &Object) -> bool {
     matches!(&pod.spec, Spec::Pod(pod) if !pod.ended && !pod.host_network)
         && selector.selects_by(|name| pod.meta.labels.get(name))
+}
+
+fn selected(what: &str, selector: &LabelSelector) -> String {
+    if selector.requirements.is_empty() { format!("all {what}") } else { format!("{what} {selector}") }
 }
 
 fn pod_selector(policy: &Object) -> Option<&LabelSelector> {
@@ -214,6 +234,12 @@ fn effects(object: &Object) -> Vec<String> {
         Spec::NetworkPolicy(policy) => vec![
             policy.ingress.as_ref().map(|rules| rule_count("allow ingress", rules.len())),
             policy.egress.as_ref().map(|rules| rule_count("allow egress", rules.len())),
+            note(policy.audit, "audit only"),
+        ],
+        Spec::ClusterNetworkPolicy(policy) => vec![
+            Some(format!("{:?} tier, priority {}", policy.tier, policy.priority)),
+            (!policy.ingress.is_empty()).then(|| rule_count("ingress", policy.ingress.len())),
+            (!policy.egress.is_empty()).then(|| rule_count("egress", policy.egress.len())),
             note(policy.audit, "audit only"),
         ],
         Spec::BackendTlsPolicy(policy) => vec![Some(format!("TLS to {}", policy.hostname))],

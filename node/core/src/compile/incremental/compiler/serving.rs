@@ -29,6 +29,7 @@ impl Compiler {
     pub fn reason_not_served(&self, name: &ObjectRef) -> Option<String> {
         let object = self.world.objects.get(name.kind, &name.namespace, &name.name)?;
         let Object { meta, spec } = object;
+        const LEFT_TO_POD_NETWORK: &str = "no Service has routes, so it is left to the pod network";
         let unless_published = |kind, why: &str| {
             (!self.resources.contains_key(&Key::new(kind, &name.namespace, &name.name))).then(|| why.to_owned())
         };
@@ -56,9 +57,8 @@ impl Compiler {
                 unless_published(Kind::Endpoints, "it has no label kubernetes.io/service-name, so no Service uses it")
             }
             Spec::Pod(_) => unless_published(Kind::Workload, "it is not running, or no policy or mesh route needs it"),
-            Spec::NetworkPolicy(_) => {
-                unless_published(Kind::NetworkPolicy, "no Service has routes, so it is left to the pod network")
-            }
+            Spec::NetworkPolicy(_) => unless_published(Kind::NetworkPolicy, LEFT_TO_POD_NETWORK),
+            Spec::ClusterNetworkPolicy(_) => unless_published(Kind::CLUSTER_NETWORK_POLICY, LEFT_TO_POD_NETWORK),
             _ if policies::KINDS.contains(&name.kind) => self.unused_policy_or_backend(name),
             _ if name.kind.is_route() => self.unserved_route(object),
             _ if name.kind.is_referenced_data() => self.unused_secret(name),

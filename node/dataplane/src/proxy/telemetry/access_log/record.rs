@@ -132,9 +132,10 @@ impl Record {
 pub struct LogOutcome {
     /// `error` if meshgate or a backend failed, `warn` if a policy denied the traffic, otherwise `info`.
     pub level: &'static str,
-    /// `denied` if a NetworkPolicy or AuthorizationPolicy check failed, otherwise `allowed`.
+    /// `denied` if the check of a network policy or an AuthorizationPolicy failed, otherwise `allowed`.
     pub decision: &'static str,
-    /// Kind of the policy that denied the traffic, if this peer knows it: `NetworkPolicy` or `AuthorizationPolicy`.
+    /// Kind of the policy that denied the traffic, if this peer knows it: `NetworkPolicy`, `ClusterNetworkPolicy` or
+    /// `AuthorizationPolicy`.
     pub policy: Option<&'static str>,
 }
 

@@ -10,6 +10,7 @@ use meshgate_core::traffic_filter::Outcome;
 use meshgate_proto::admin as pb;
 
 use crate::proxy::reason::{DENIED_BY_PEER, DIRECT_RESPONSE};
+use crate::proxy::telemetry::access_log::policy_name;
 use crate::proxy::telemetry::access_log::{LogOutcome, pod_of, reporter, text, timestamp};
 use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
 use crate::proxy::telemetry::metrics::{Via, backend_name};
@@ -128,7 +129,7 @@ impl Observation<'_> {
     /// The fields that the frozen event lacks.
     pub(super) fn details(&self) -> pb::TapEventDetails {
         let mut details = pb::TapEventDetails::default();
-        details.policy_name = self.policy.map(|key| format!("{}/{}", key.namespace, key.name)).unwrap_or_default();
+        details.policy_name = self.policy.map(policy_name).unwrap_or_default();
         details
     }
 
