@@ -14,8 +14,11 @@ pub const MAX_RELAYED: usize = 1024;
 const OTHER_ZONE_PENALTY: usize = 32;
 /// How long a relay gets no followers after one has reported a failure. The leader notices a vanished relay sooner.
 const FAILURE_BACKOFF: Duration = Duration::from_secs(15);
-/// A follower that has not arrived at its relay after this long is forgotten.
-const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(60);
+/// A redirect is forgotten after this long if its follower has come back to the leader instead of following it.
+const UNUSED_TIMEOUT: Duration = Duration::from_secs(60);
+/// Any other redirect is forgotten if its follower has not arrived after this long. A starved follower can be very
+/// late, and the leader would never hear from it if it had forgotten its ticket.
+const ARRIVAL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// The leader's relays, each named by the ID of its stream. `N` is a node, and `T` the record of a relayed follower.
 #[derive(Debug)]
@@ -141,8 +144,12 @@ impl<N: Ord + Clone, T> Relays<N, T> {
     /// Records that a follower is redirected to a relay, where `ticket` identifies it.
     pub fn assign(&mut self, stream: u64, ticket: u64, node: N, record: T, now: Instant) {
         let Some(relay) = self.by_stream.get_mut(&stream) else { return };
-        let is_lost = |follower: &Relayed<N, T>| follower.redirected_at.is_some_and(|at| now >= at + ARRIVAL_TIMEOUT);
-        let lost = Vec::from_iter(relay.followers.iter().filter(|(_, it)| is_lost(it)).map(|(ticket, _)| *ticket));
+        let is_lost = |(ticket, follower): &(&u64, &Relayed<N, T>)| {
+            let timeout =
+                || if relay.load.get(&follower.node) == Some(*ticket) { ARRIVAL_TIMEOUT } else { UNUSED_TIMEOUT };
+            follower.redirected_at.is_some_and(|at| now >= at + timeout())
+        };
+        let lost = Vec::from_iter(relay.followers.iter().filter(is_lost).map(|(ticket, _)| *ticket));
         lost.into_iter().for_each(|ticket| relay.release(ticket));
         relay.load.insert(node.clone(), ticket);
         relay.followers.insert(ticket, Relayed { node, record, redirected_at: Some(now) });
@@ -237,6 +244,15 @@ mod tests {
         relays.remove(0);
         assert!(relays.arrived(0, 1).is_none());
         assert_eq!([1, 0].map(|node| connect(&mut relays, node, now)), [None, Some(1)]);
+    }
+
+    #[test]
+    fn a_late_follower_is_recognized_unless_it_has_come_back_to_the_leader() {
+        let (mut relays, now) = (Relays::new(1), Instant::now());
+        assert_eq!([0, 1, 2].map(|node| connect(&mut relays, node, now)), [None, Some(0), Some(0)]);
+        relays.returned(&2);
+        connect(&mut relays, 3, now + UNUSED_TIMEOUT);
+        assert_eq!([1, 2].map(|ticket| relays.arrived(0, ticket).is_some()), [true, false]);
     }
 
     #[test]
