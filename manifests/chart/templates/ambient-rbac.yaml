@@ -81,7 +81,7 @@ rules:
   resources: [securitygrouppolicies]
   verbs: [list, watch]
 - apiGroups: [policy.networking.k8s.io]
-  resources: [adminnetworkpolicies, baselineadminnetworkpolicies]
+  resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies]
   verbs: [list, watch]
 - apiGroups: [apiregistration.k8s.io]
   resources: [apiservices]

@@ -96,7 +96,7 @@ rules:
   resources: [securitygrouppolicies]
   verbs: [list, watch]
 - apiGroups: [policy.networking.k8s.io]
-  resources: [adminnetworkpolicies, baselineadminnetworkpolicies]
+  resources: [adminnetworkpolicies, baselineadminnetworkpolicies, clusternetworkpolicies]
   verbs: [list, watch]
 # To tell Calico's own API server, which only repeats the older group, from CRDs.
 - apiGroups: [apiregistration.k8s.io]
