@@ -203,7 +203,9 @@ fn objects() -> BTreeMap<&'static str, Vec<Value>> {
             "customresourcedefinitions",
             ObjectKind::ALL
                 .iter()
-                .filter(|it| ["gate", "multicluster", "inference"].iter().any(|part| it.group().contains(part)))
+                .filter(|it| {
+                    ["gate", "multicluster", "inference", "policy"].iter().any(|part| it.group().contains(part))
+                })
                 .map(crd)
                 .collect(),
         ),

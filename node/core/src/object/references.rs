@@ -74,10 +74,7 @@ impl Object {
             }
             Spec::GatewayParameters(parameters) => parameters.ingress.references().cloned().collect(),
             Spec::ConfigMap(map) => map.references(&self.meta.object),
-            Spec::Service(service) => {
-                let named = service.external_name.as_deref().and_then(|host| ServiceHost::parse(host)?.service());
-                Vec::from_iter(named.map(|(namespace, name)| ObjectRef::new(ObjectKind::Service, namespace, name)))
-            }
+            Spec::Service(service) => Vec::from_iter(service.external_name.as_deref().and_then(service_named)),
             Spec::EndpointSlice(_) => Vec::from_iter(self.labeled_import()),
             Spec::GatewayClass(_)
             | Spec::ReferenceGrant(_)
@@ -95,6 +92,12 @@ impl Object {
             | Spec::AuthorizationPolicy(_) => Vec::new(),
         }
     }
+}
+
+/// The Service that has this host name in the cluster's DNS.
+fn service_named(host: &str) -> Option<ObjectRef> {
+    let (namespace, name) = ServiceHost::parse(host)?.service()?;
+    Some(ObjectRef::new(ObjectKind::Service, namespace, name))
 }
 
 impl Filter {

@@ -4,10 +4,9 @@ use meshgate_core::resource::{ClusterNetworkPolicy, ClusterRule, RuleAction, Tie
 use meshgate_proto::snapshot as pb;
 use prost::Message;
 
-use super::decode::check_needs;
 use super::labels::{selector, selector_to_proto};
 use super::policy::{rule, rule_to_proto};
-use super::value::Decoded;
+use super::value::{Decoded, check_needs};
 
 /// The code of an action is its position. `Deny` is the default of the field.
 const ACTIONS: [RuleAction; 3] = [RuleAction::Deny, RuleAction::Accept, RuleAction::Pass];

@@ -11,7 +11,7 @@ use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
     AppProtocol, Certificate, ClientValidation, ClientValidationMode, Endpoint, EndpointSlice, GatewayAddress,
     HostPattern, Kind, Listener, Parameters, Protocol, ProxyProtocol, ServicePort, SessionAffinity, TargetPort,
-    TlsHost, TlsVersion, TlsVersions, TrafficDistribution, Transport, TrustBundle, Workload, feature,
+    TlsHost, TlsVersion, TlsVersions, TrafficDistribution, Transport, TrustBundle, Workload,
 };
 use meshgate_proto::snapshot as pb;
 use prost::Message;
@@ -19,7 +19,7 @@ use prost::Message;
 use super::client_certificate;
 use super::decode_route::route;
 use super::enrollment;
-use super::value::{DecodeError, Decoded, all, backend_tls, key, malformed, port, status};
+use super::value::{DecodeError, Decoded, all, backend_tls, check_needs, key, malformed, port, status};
 use super::{authentication, cluster_policy, extensions, policy, policy_settings, route_policy};
 use crate::MAX_VALUE_BYTES;
 
@@ -90,11 +90,6 @@ fn own_message(kind: Kind, value: &Bytes) -> Decoded<Resource> {
 
 fn message<M: Message + Default>(value: &Bytes) -> Decoded<M> {
     M::decode(value.clone()).map_err(|error| DecodeError::Malformed(error.to_string()))
-}
-
-pub(super) fn check_needs(needs: &[u32]) -> Decoded<()> {
-    let lacking: Vec<u32> = needs.iter().copied().filter(|feature| !feature::SUPPORTED.contains(feature)).collect();
-    if lacking.is_empty() { Ok(()) } else { Err(DecodeError::Needs(lacking)) }
 }
 
 fn ip(bytes: &[u8]) -> Decoded<IpAddr> {

@@ -3,8 +3,7 @@
 use meshgate_core::snapshot::{MeshMode, NamespaceMesh, PodMesh, Transport};
 use meshgate_proto::snapshot as pb;
 
-use super::decode::check_needs;
-use super::value::{Decoded, all, port};
+use super::value::{Decoded, all, check_needs, port};
 
 fn mode_to_proto(mode: MeshMode) -> i32 {
     let mode = match mode {

@@ -11,9 +11,8 @@ use meshgate_proto::snapshot as pb;
 use pb::authorization_policy::Target;
 
 use super::authorization_rules::{path_range, path_range_to_proto};
-use super::decode::check_needs;
 use super::labels::{selector, selector_to_proto};
-use super::value::{Decoded, all, malformed, port};
+use super::value::{Decoded, all, check_needs, malformed, port};
 
 pub(super) fn labels_to_proto(labels: &Labels) -> Vec<String> {
     labels.iter().map(|(name, value)| format!("{name}={value}")).collect()

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::HeaderName;
-use meshgate_core::snapshot::{Authorities, BackendTarget, BackendTls, Key, SecretValue, SubjectName};
+use meshgate_core::snapshot::{Authorities, BackendTarget, BackendTls, Key, SecretValue, SubjectName, feature};
 use meshgate_proto::snapshot as pb;
 
 use crate::MAX_VALUE_BYTES;
@@ -26,6 +26,11 @@ pub enum DecodeError {
 }
 
 pub(super) type Decoded<T> = Result<T, DecodeError>;
+
+pub(super) fn check_needs(needs: &[u32]) -> Decoded<()> {
+    let lacking: Vec<u32> = needs.iter().copied().filter(|feature| !feature::SUPPORTED.contains(feature)).collect();
+    if lacking.is_empty() { Ok(()) } else { Err(DecodeError::Needs(lacking)) }
+}
 
 pub(super) fn malformed(what: &str) -> DecodeError {
     DecodeError::Malformed(what.to_owned())
