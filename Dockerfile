@@ -4,7 +4,7 @@
 #   docker buildx build --platform linux/amd64,linux/arm64 --tag REPOSITORY:TAG --push .
 #
 # The runtime image needs glibc in at least the build image's version, libgcc and CA certificates.
-ARG BUILD_IMAGE=docker.io/library/rust:1.95-bookworm
+ARG BUILD_IMAGE=docker.io/library/rust:1.100-bookworm
 ARG RUNTIME_IMAGE=gcr.io/distroless/cc-debian12
 
 # Runs on the builder's architecture and cross-compiles, because emulating the compiler is many times slower.

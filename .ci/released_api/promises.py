@@ -193,7 +193,9 @@ class Description:
         show = self.inside(impl)
         generics = impl.inner["generics"]
         trait = show.path(impl.inner["trait"])
-        header = f"impl{show.parameters(generics)} {trait} for {show.bindings['Self']}{show.where(generics)}"
+        # Deriving PartialEq adds this marker. A constant in a pattern needs both traits, so the marker's bound restricts nothing.
+        where = show.where(generics, implied="PartialEq" if trait == "StructuralPartialEq" else None)
+        header = f"impl{show.parameters(generics)} {trait} for {show.bindings['Self']}{where}"
         is_plain = header == f"impl {trait} for {self.name(owner)}" and " " not in trait
         yield IMPLEMENTS + trait if is_plain else header
         for member in impl.children(impl.inner["items"]):

@@ -62,7 +62,7 @@ def errors(workspace: Workspace, lines: list[str]) -> dict[int, str]:
     used = {Path(it["path"]) for crate in workspace.crates.values() for it in crate.doc["external_crates"].values()}
     named = set(re.findall(r"(?<![:\w])(\w+)::", source))
     command = ["rustc", "-", "--edition=2024", "--crate-type=lib", "--emit=metadata", "--error-format=json", "--cap-lints=allow"]
-    command += {f"-Ldependency={file.parent}" for file in workspace.artifacts}
+    command += [f"-Ldependency={folder}" for folder in workspace.library_folders]
     for file, artifact in workspace.artifacts.items():
         name = artifact["target"]["name"]
         if name in named and (file in used or name in workspace.crates):

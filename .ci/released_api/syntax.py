@@ -46,7 +46,8 @@ class Printer:
             case "resolved_path":
                 return self.path(it)
             case "primitive":
-                return it
+                # `Infallible` is an alias of `!`, and the records have it under that name.
+                return "core::convert::Infallible" if it == "never" else it
             case "generic":
                 return self.bindings.get(it, str(it))
             case "tuple":
@@ -151,7 +152,8 @@ class Printer:
                 parts.append(parameter["name"] + (f" = {self.type(it['default'])}" if it.get("default") else ""))
         return angled(parts)
 
-    def where(self, generics: Json) -> str:
+    def where(self, generics: Json, implied: str | None = None) -> str:
+        """The bounds, except those with the trait `implied`."""
         clauses = set()
         for parameter in generics["params"]:
             it = tagged(parameter["kind"])[1]
@@ -165,6 +167,7 @@ class Printer:
                 clauses |= {f"{it['lifetime']}: {bound}" for bound in it["outlives"]}
             else:
                 raise Unsupported(f"the predicate {it}")
+        clauses = {clause for clause in clauses if not clause.endswith(f": {implied}")}
         return f" where {', '.join(sorted(clauses))}" if clauses else ""
 
     def generics(self, generics: Json) -> str:

@@ -13,10 +13,17 @@ from .sources import Source, read_sources
 Json = Any
 
 # The version of rustdoc's JSON, and a toolchain that writes it.
-FORMAT_VERSION = 57
-TOOLCHAIN = "1.95"
+FORMAT_VERSION = 61
+TOOLCHAIN = "1.100"
 # Libraries that only tests use, and that promise nothing.
 UNRELEASED = ("meshgate_testkit",)
+# Items that have moved within the standard library, with their paths in the records. Programs name them as before.
+RECORDED_AS = {
+    "alloc::io::read::Read": "std::io::Read",
+    "core::io::error::Error": "std::io::error::Error",
+    "core::io::error::Result": "std::io::error::Result",
+    "core::io::write::Write": "std::io::Write",
+}
 
 
 class Unsupported(Exception):
@@ -68,7 +75,7 @@ class Item:
         """The attribute's content, True if it has none, or None if the item lacks the attribute."""
         return next((content or True for tag, content in map(tagged, self.json["attrs"]) if tag == name), None)
 
-    def children(self, ids: list[int]) -> list["Item"]:
+    def children(self, ids: list[int]) -> list[Item]:
         return [Item(self.crate, child) for child in ids]
 
 
@@ -87,6 +94,8 @@ class Workspace:
         self.crates = {crate.name: crate for crate in crates}
         # Cargo's messages about the type-checked libraries, by their metadata file.
         self.artifacts = {Path(file): it for it in artifacts for file in it["filenames"] if file.endswith(".rmeta")}
+        # Cargo gives each library and procedural macro a folder of its own.
+        self.library_folders = {Path(file).parent for it in artifacts for file in it["filenames"] if file.endswith((".rmeta", ".so"))}
         self.definitions = {
             (summary["kind"], *summary["path"]): Item(crate, int(key))
             for crate in crates
@@ -103,7 +112,8 @@ class Workspace:
             raise DefinedInBody("a type without a path")
         if summary["path"][0] in self.crates:
             return self.definitions[(summary["kind"], *summary["path"])]
-        return "::".join(summary["path"])
+        path = "::".join(summary["path"])
+        return RECORDED_AS.get(path, path)
 
     def dependency(self, crate: Crate, key: int) -> str | None:
         """The crate of a third-party item with its compatible versions, such as `h2 0.4`. None for the standard library."""

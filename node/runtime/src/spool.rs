@@ -73,7 +73,7 @@ impl MemoryShare {
     /// Returns whether there was room.
     fn grow_to(&mut self, bytes: usize) -> bool {
         let take = |used: usize| Some(used - self.0 + bytes).filter(|used| *used <= MEMORY_BYTES);
-        let has_room = IN_MEMORY.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
+        let has_room = IN_MEMORY.try_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok();
         if has_room {
             self.0 = bytes;
         }

@@ -129,7 +129,7 @@ impl CoarseTimer {
     pub fn tick(&self) {
         let now = self.0.elapsed();
         // A pause goes on, because the caller of `due` may still be asleep.
-        let _ = self.0.now.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |last| (last != PAUSED).then_some(now));
+        let _ = self.0.now.try_update(Ordering::Relaxed, Ordering::Relaxed, |last| (last != PAUSED).then_some(now));
         let due = self.0.lock().due(now);
         due.into_iter().for_each(Waker::wake);
     }

@@ -26,7 +26,9 @@ fn fixture() -> PathBuf {
 fn get_over_tls(path: &str) -> Option<String> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(fixture().join("listener.pem")).unwrap()).unwrap();
-    let config = ClientConfig::builder().with_root_certificates(roots).with_no_client_auth();
+    let config = ClientConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
+    let config =
+        config.with_safe_default_protocol_versions().unwrap().with_root_certificates(roots).with_no_client_auth();
     let tls = ClientConnection::new(Arc::new(config), "a.test".try_into().unwrap()).unwrap();
     exchange(StreamOwned::new(tls, connect(HTTPS)?), path, "")
 }

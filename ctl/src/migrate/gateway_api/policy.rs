@@ -109,7 +109,7 @@ pub fn satisfy_any(spec: &mut PolicySpec, allowed: &[Cidr]) -> Result<(), Obstac
         unsupported_if(spec.contains_key("addresses"), "satisfy: any together with a deny list")?;
         spec.insert("addresses".to_owned(), json!({"allow": ranges(allowed)}));
     }
-    let addresses = Some("addresses").filter(|_| !allowed.is_empty());
+    let addresses = (!allowed.is_empty()).then_some("addresses");
     let credentials = ["basicAuth", "externalAuth"].into_iter().filter(|field| spec.contains_key(*field));
     let methods = Vec::from_iter(addresses.into_iter().chain(credentials));
     if methods.len() > 1 {
@@ -147,7 +147,7 @@ pub fn check_limits_per_route(source: &Source<'_>, namespace: &str, name: &str, 
 /// `sessionCookie`, unless the cookie has the Gateway API's defaults.
 pub fn session_cookie(cookie: &SessionCookie, format: CookieFormat) -> Option<Value> {
     let SessionCookie { path, permanent: _, same_site, secure, domain } = cookie;
-    let same_site = Some(*same_site).filter(|_| !format.omits_same_site);
+    let same_site = (!format.omits_same_site).then_some(*same_site);
     let name = CookieAttributes::SAME_SITE.into_iter().find(|(_, value)| *value == same_site).map(|(name, _)| name);
     let attributes = compact(json!({
         "path": Some(path).filter(|path| *path != "/"),

@@ -69,7 +69,7 @@ fn plugins(text: &str) -> Result<Vec<Located>> {
 /// The elements of an array in the object that opens at `open`.
 fn array(text: &str, open: usize, key: &str) -> Result<Option<Vec<Located>>> {
     // Of two members with the same key, the runtime takes the last.
-    match children(text, open)?.chunks_exact(2).rfind(|member| member[0].value == key) {
+    match children(text, open)?.as_chunks().0.iter().rfind(|[name, _]| name.value == key) {
         Some([_, list]) if list.value.is_array() => children(text, list.span.start).map(Some),
         _ => Ok(None),
     }

@@ -42,7 +42,7 @@ fn visit(text: &str, mut found: impl FnMut(&str, usize)) {
     let mut open: Vec<Collection> = Vec::new();
     let mut path = String::new();
     for (event, span) in Parser::new_from_str(text).map_while(Result::ok) {
-        if matches!(event, Event::MappingEnd | Event::SequenceEnd) {
+        if matches!(event, Event::MappingEnd { .. } | Event::SequenceEnd { .. }) {
             open.pop();
         }
         if !event.is_node() {
@@ -51,7 +51,7 @@ fn visit(text: &str, mut found: impl FnMut(&str, usize)) {
         if let Some(parent) = open.last_mut() {
             let step = match &event {
                 _ if !parent.is_mapping => Some(parent.nodes.to_string()),
-                Event::Scalar(key, ..) if parent.nodes % 2 == 0 => Some(key.to_string()),
+                Event::Scalar { value: key, .. } if parent.nodes % 2 == 0 => Some(key.to_string()),
                 _ => None,
             };
             parent.nodes += 1;
@@ -61,8 +61,12 @@ fn visit(text: &str, mut found: impl FnMut(&str, usize)) {
                 found(&path, span.start.line().saturating_sub(1));
             }
         }
-        if matches!(event, Event::MappingStart(..) | Event::SequenceStart(..)) {
-            open.push(Collection { is_mapping: matches!(event, Event::MappingStart(..)), path: path.len(), nodes: 0 });
+        if matches!(event, Event::MappingStart { .. } | Event::SequenceStart { .. }) {
+            open.push(Collection {
+                is_mapping: matches!(event, Event::MappingStart { .. }),
+                path: path.len(),
+                nodes: 0,
+            });
         }
     }
 }

@@ -199,7 +199,7 @@ async fn a_busy_watch_is_verified_without_listing_everything() {
     let lists = || objects.answered("namespaces", "LIST", 200);
     let before = lists().await;
     let editing = async {
-        for round in 0.. {
+        for round in 0..u32::MAX {
             let patch = json!({"metadata": {"labels": {"round": round.to_string()}}});
             objects.send("PATCH", "/api/v1/namespaces/n0", patch).await.unwrap();
             sleep(Duration::from_millis(5)).await;

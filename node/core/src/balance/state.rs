@@ -85,7 +85,7 @@ impl EndpointState {
         let limit = confirmed.saturating_add(confirmed / 2).max(CONFIRMED_AT_ONCE);
         self.confirmed_latency.store(latency.min(limit), Relaxed);
         let lower = |rate: u32| (rate != 0).then(|| rate - rate.div_ceil(ERROR_WINDOW));
-        let _ = self.error_rate.fetch_update(Relaxed, Relaxed, lower);
+        let _ = self.error_rate.try_update(Relaxed, Relaxed, lower);
         self.record_latency(now, latency);
     }
 
@@ -100,7 +100,7 @@ impl EndpointState {
     /// Raises the error rate, as for a request that broke, timed out or was cancelled before its response.
     pub fn count_error(&self) {
         let raise = |rate: u32| Some(rate + (ALL_ERRORS - rate) / ERROR_WINDOW);
-        let _ = self.error_rate.fetch_update(Relaxed, Relaxed, raise);
+        let _ = self.error_rate.try_update(Relaxed, Relaxed, raise);
     }
 
     /// Records that the endpoint or its peer did not take a request. Other endpoints are then preferred for a while.
@@ -119,7 +119,7 @@ impl EndpointState {
             Some(new.to_bits())
         };
         // The closure always returns `Some`, so there is nothing to handle.
-        let _ = self.ewma.fetch_update(Relaxed, Relaxed, next);
+        let _ = self.ewma.try_update(Relaxed, Relaxed, next);
     }
 
     /// The average decayed to `now`, in nanoseconds; `None` before the first response.
@@ -139,8 +139,7 @@ impl EndpointState {
 
     /// Records the start of a request, unless `limit` requests are in flight already.
     pub fn begins_within(&self, limit: u32) -> bool {
-        let has_room =
-            self.in_flight.fetch_update(Relaxed, Relaxed, |count| (count < limit).then(|| count + 1)).is_ok();
+        let has_room = self.in_flight.try_update(Relaxed, Relaxed, |count| (count < limit).then(|| count + 1)).is_ok();
         self.begun.fetch_add(u32::from(has_room), Relaxed);
         has_room
     }

@@ -30,7 +30,7 @@ impl<'t> Matched<'t> {
     /// The route rule as request rules see it.
     pub fn site(&self) -> Site<'t> {
         let statements = self.request_rules().map_or(&[][..], |rules| rules.path.as_slice());
-        let path = Some(&self.by.compiled().path).filter(|_| !self.by.is_for_unmatched());
+        let path = (!self.by.is_for_unmatched()).then_some(&self.by.compiled().path);
         Site { statements, path, matched: self.path() }
     }
 

@@ -124,7 +124,7 @@ struct AbortBudget<const MAX: u64>(AtomicU64);
 
 impl<const MAX: u64> AbortBudget<MAX> {
     fn earn(&self) {
-        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |at| at.checked_sub(ABORT_REFILL_NANOS));
+        let _ = self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, |at| at.checked_sub(ABORT_REFILL_NANOS));
     }
 
     fn spend(&self, now: u64, cost: u64) {

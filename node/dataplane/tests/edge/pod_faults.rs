@@ -41,7 +41,8 @@ fn self_signed(name: &str, last_year: i32) -> Pair {
 fn presenting((certificate, key): &Pair, version: &'static SupportedProtocolVersion) -> TlsAcceptor {
     let key = rustls::crypto::aws_lc_rs::sign::any_supported_type(key).unwrap();
     let resolver = Arc::new(SingleCertAndKey::from(CertifiedKey::new(vec![certificate.clone()], key)));
-    let builder = ServerConfig::builder_with_protocol_versions(&[version]).with_no_client_auth();
+    let builder = ServerConfig::builder_with_provider(rustls::crypto::aws_lc_rs::default_provider().into());
+    let builder = builder.with_protocol_versions(&[version]).unwrap().with_no_client_auth();
     TlsAcceptor::from(Arc::new(builder.with_cert_resolver(resolver)))
 }
 

@@ -311,7 +311,7 @@ mod tests {
         let mut sent = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
         sent.extend(fields.iter().zip((1..).step_by(2)).flat_map(|((field, _), stream)| get(stream, field)));
         for read_size in [1, 7, 50, 4096] {
-            let ((from, mut to), paths) = (tokio::io::simplex(read_size), RawPaths::default());
+            let ((from, mut to), paths) = (tokio::io::duplex(read_size), RawPaths::default());
             let serve = async {
                 let stream = paths.wrap(tokio::io::join(from, tokio::io::sink()));
                 let mut connection = h2::server::handshake(stream).await.unwrap();

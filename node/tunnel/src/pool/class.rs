@@ -68,7 +68,7 @@ impl Demand {
     pub(crate) fn tick(&self) {
         for left in &self.left {
             // An error means that the counter is already zero.
-            let _ = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+            let _ = left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         }
     }
 }

@@ -234,7 +234,7 @@ fn exhausted(message: String) -> AddressProblem {
 
 /// Hashes a Gateway's name (FNV-1a) to the position in a range where the search starts.
 fn search_start(key: &Key, more: &[u8]) -> u64 {
-    let bytes = key.namespace.bytes().chain([b'/']).chain(key.name.bytes()).chain(more.iter().copied());
+    let bytes = key.namespace.bytes().chain(*b"/").chain(key.name.bytes()).chain(more.iter().copied());
     bytes.fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3))
 }
 

@@ -123,7 +123,7 @@ impl Resolver<'_> {
             return Some(LocalHost::default());
         }
         let shared = self.class.parameters.auth_services.iter().map(|service| &*service.namespace);
-        let own = Some(self.namespace).filter(|_| !self.auth.is_global);
+        let own = (!self.auth.is_global).then_some(self.namespace);
         let namespaces: Vec<String> = own.into_iter().chain(shared).map(str::to_owned).collect();
         (!namespaces.is_empty()).then_some(LocalHost { namespaces })
     }

@@ -71,7 +71,7 @@ impl Peer {
         let micros = u64::try_from(shortest.as_micros()).unwrap_or(u64::MAX).max(1);
         let shorter = |known| (known == 0 || micros < known).then_some(micros);
         // An error means that a shorter one is known.
-        let _ = self.path.shortest_round_trip.fetch_update(Ordering::Relaxed, Ordering::Relaxed, shorter);
+        let _ = self.path.shortest_round_trip.try_update(Ordering::Relaxed, Ordering::Relaxed, shorter);
     }
 
     fn round_trip(&self) -> Duration {

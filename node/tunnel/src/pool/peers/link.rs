@@ -288,7 +288,7 @@ impl Link {
             return false;
         }
         // An error means that the counter is already zero.
-        let _ = self.exhausted_ticks.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        let _ = self.exhausted_ticks.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         let has_streams = self.streams.load(Ordering::Relaxed) > 0;
         let ticks = self.liveness.lock().tick(&stats, watched || has_streams);
         self.set_silent_ticks(ticks);

@@ -40,7 +40,7 @@ impl RateLimit {
     /// Takes a token if there is one. `now` is in nanoseconds of a monotonic clock.
     pub fn take(&self, now: u64) -> bool {
         let taken = |full_at: u64| Some(full_at.max(now) + self.interval).filter(|later| *later <= now + SECOND);
-        self.full_at.fetch_update(Ordering::Relaxed, Ordering::Relaxed, taken).is_ok()
+        self.full_at.try_update(Ordering::Relaxed, Ordering::Relaxed, taken).is_ok()
     }
 }
 
