@@ -10,11 +10,11 @@ CLUSTER = ("root", "go", "runc", "ip", "nft", "iptables", "openssl")
 # The Debian package of a program, if their names differ.
 PACKAGES = {
     "c++": "g++", "cc": "gcc", "dig": "bind9-dnsutils", "dnsmasq": "dnsmasq-base", "h2load": "nghttp2-client", "ip": "iproute2",
-    "javac": "default-jdk-headless", "mvn": "maven", "nft": "nftables", "pg_ctlcluster": "postgresql", "qemu-system-x86_64": "qemu-system-x86",
+    "mvn": "maven", "nft": "nftables", "pg_ctlcluster": "postgresql", "qemu-system-x86_64": "qemu-system-x86",
 }
 NOT_IN_DEBIAN = {
-    "root": "run as root", "cargo": "install Rust", "rustc": "install Rust", "go": "install Go 1.26", "node": "install Node.js 20",
-    "npm": "install Node.js 20", "oauth2-proxy": "install oauth2-proxy 7, for example from conda-forge",
+    "root": "run as root", "cargo": "install Rust", "rustc": "install Rust", "go": "install Go 1.27", "javac": "install JDK 25",
+    "node": "install Node.js 26", "npm": "install Node.js 26", "oauth2-proxy": "install oauth2-proxy 7, for example from conda-forge",
 }
 
 

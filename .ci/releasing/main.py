@@ -1,6 +1,6 @@
 """Writes a release for this machine's architecture into a folder, and publishes nothing. docs/guides/install.md lists its files.
 
-Needs Rust, Python 3.11, npm, binutils, and Debian or a derivative, whose C library and CA certificates go into the image.
+Needs Rust, Python 3.15, npm, binutils, and Debian or a derivative, whose C library and CA certificates go into the image.
 The programs are built with profile-guided optimization, which needs root and the tools that `bench/pgo --help` lists.
 """
 

@@ -17,7 +17,7 @@ from pages import destinations, link_target, staged_path
 class Entry:
     label: str
     page: Path | None = None
-    children: list["Entry"] = field(default_factory=list)
+    children: list[Entry] = field(default_factory=list)
 
     def pages(self) -> Iterator[Path]:
         if self.page:

@@ -12,19 +12,22 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 100
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The tests create namespaces and cgroups.
       options: --privileged --init
     steps:
     - uses: actions/checkout@v4
       with: {fetch-depth: 0, persist-credentials: false}
     - uses: actions/setup-go@v5
-      with: {go-version: "1.26", cache: false}
+      with: {go-version: "1.27", cache: false}
     - uses: actions/setup-node@v4
-      with: {node-version: 20}
+      with: {node-version: 26}
+    - uses: actions/setup-python@v5
+      with: {python-version-file: .python-version}
+    - uses: actions/setup-java@v4
+      with: {distribution: temurin, java-version: 25}
     - run: |
         git config --global --add safe.directory "$PWD"
-        apt-get update && apt-get install --yes python3-pip python3-venv
         rustup component add clippy rustfmt
         bash .ci/run
 
@@ -35,7 +38,7 @@ jobs:
     timeout-minutes: 180
     # The image takes its C library and CA certificates from here.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # The training for profile-guided optimization creates namespaces.
       options: --privileged --init
     permissions: {contents: read, id-token: write, attestations: write}
@@ -43,10 +46,12 @@ jobs:
     - uses: actions/checkout@v4
       with: {persist-credentials: false}
     - uses: actions/setup-go@v5
-      with: {go-version: "1.26", cache: false}
+      with: {go-version: "1.27", cache: false}
     # For the manual's site.
     - uses: actions/setup-node@v4
-      with: {node-version: 20}
+      with: {node-version: 26}
+    - uses: actions/setup-python@v5
+      with: {python-version-file: .python-version}
     - name: Check that the tag names the version
       run: grep -xF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml
     - env:
@@ -54,7 +59,7 @@ jobs:
       run: |
         git config --global --add safe.directory "$PWD"
         apt-get update && apt-get upgrade --yes
-        apt-get install --yes --no-install-recommends nginx nghttp2-client wrk openssl iproute2 nftables python3-venv
+        apt-get install --yes --no-install-recommends nginx nghttp2-client wrk openssl iproute2 nftables
         rustup component add llvm-tools
         .ci/release target/folder --registry "$REGISTRY"
     - uses: actions/attest-build-provenance@v2

@@ -4,7 +4,7 @@ import concurrent.futures
 import contextlib
 import dataclasses
 from collections.abc import Callable, Iterable, Iterator
-from typing import Literal, TypeVar
+from typing import Literal
 
 import transcript
 from inpod import client
@@ -19,8 +19,6 @@ OUTCOMES: dict[Outcome, str] = {
     "denied": "calls are refused, TCP with ECONNREFUSED", "dropped": "calls get no response, HTTP on a route 403",
 }
 TRANSPORTS: tuple[Protocol, ...] = ("tcp", "udp")
-Item = TypeVar("Item")
-Result = TypeVar("Result")
 
 
 class Skipped(Exception):
@@ -44,7 +42,7 @@ def direct(source: Pod, server: Pod, tcp: int | None = None, udp: int | None = N
     return [Call(source, server.at(kind, family, ports[kind]), server) for kind in TRANSPORTS for family in FAMILIES]
 
 
-def in_parallel(function: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
+def in_parallel[Item, Result](function: Callable[[Item], Result], items: Iterable[Item]) -> list[Result]:
     """A denied datagram shows only as a timeout, so calls wait together."""
     with concurrent.futures.ThreadPoolExecutor(64) as pool:
         return list(pool.map(function, items))
@@ -86,7 +84,7 @@ class Run:
         return Conversation(source.netns, target, self.timeout)
 
     @contextlib.contextmanager
-    def held(self, calls: list[Call]) -> Iterator["Held"]:
+    def held(self, calls: list[Call]) -> Iterator[Held]:
         with contextlib.ExitStack() as stack:
             held = Held(self, {call: stack.enter_context(self.open(call.source, call.target)) for call in calls})
             if failing := held.failing():

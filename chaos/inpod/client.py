@@ -76,7 +76,7 @@ class Conversation:
         self.socket = connect(netns, to, timeout)
         self.greeting = ""
 
-    def __enter__(self) -> "Conversation":
+    def __enter__(self) -> Conversation:
         return self
 
     def __exit__(self, *_: object) -> None:

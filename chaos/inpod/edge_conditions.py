@@ -53,7 +53,7 @@ class Case:
     def __str__(self) -> str:
         return f"{self.action} {self.name} for the {self.target.kind}{'' if self.plain_allow is None else ', beside a plain ALLOW'}"
 
-    def beside_plain_allow(self) -> "Case":
+    def beside_plain_allow(self) -> Case:
         if self.action == "DENY":
             return dataclasses.replace(self, plain_allow={})
         # ALLOW policies add up, so the old peer still serves what a policy that it can enforce allows.

@@ -88,7 +88,7 @@ class Node:
         command = MeshFolder(self.root, Path(self.program)).command(name, number, {**settings, "threads": 2, "drainSeconds": 600})
         return Process(self.netns, self.root / f"{name}.log", [*UNPRIVILEGED, *command, *flags])
 
-    def route_to(self, other: "Node") -> None:
+    def route_to(self, other: Node) -> None:
         def peers(node: Node) -> list[int]:
             return [node.number, RECONCILER] if node.number == 1 else [node.number]
 

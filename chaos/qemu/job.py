@@ -30,5 +30,5 @@ class Job:
         (folder / "job.json").write_text(json.dumps(dataclasses.asdict(self)))
 
     @staticmethod
-    def read(folder: Path) -> "Job":
+    def read(folder: Path) -> Job:
         return Job(**json.loads((folder / "job.json").read_text()))

@@ -74,7 +74,7 @@ class App:
     def __init__(self, lab: Lab, namespace: str, *manifests: str) -> None:
         self.lab, self.namespace, self.manifests = lab, namespace, manifests
 
-    def __enter__(self) -> "App":
+    def __enter__(self) -> App:
         self.remove()
         self.lab.cluster("load", self.lab.images / "web.tar")
         self.lab.kubectl("create", "namespace", self.namespace)

@@ -58,7 +58,7 @@ stamp_of() { # TARGET : the same in every checkout
 }
 need_go() {
   command -v go >/dev/null ||
-    die "something must be built and Go is missing: install Go 1.26 or later from https://go.dev/dl/ (Debian 12's golang-go is too old)"
+    die "something must be built and Go is missing: install Go 1.27 or later from https://go.dev/dl/ (Debian 12's golang-go is too old)"
 }
 # Beside it, then moved: what runs keeps the program it was started with.
 place() { # MODULE OUTPUT PACKAGE [GO FLAG...]

@@ -13,7 +13,7 @@ IMAGE = "ghcr.io/ggml-org/llama.cpp:server"
 MODEL_IN_IMAGE = "/model.gguf"
 MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 CONDA_PACKAGE = "llama.cpp=9222=cpu*"
-PYTHON_PACKAGES = ("gguf==0.19.0", "huggingface_hub==2.9.0", "openai==3.77.0")
+PYTHON_PACKAGES = ("gguf==0.19.0", "huggingface_hub==2.10.0", "openai==3.80.0")
 DOWNLOAD_SECONDS = 900
 # One thread leaves a core for the cluster. Batches of fewer than 32 tokens do not use MKL, whose kernels the image lacks.
 ENVIRONMENT = ("LLAMA_ARG_THREADS=1", "LLAMA_ARG_UBATCH=16")

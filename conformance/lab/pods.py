@@ -108,7 +108,7 @@ def web_container() -> Json:
 
 @dataclasses.dataclass
 class Pod:
-    namespace: "Namespace"
+    namespace: Namespace
     name: str
 
     def get(self) -> Json:
@@ -120,7 +120,7 @@ class Pod:
     def is_ready(self) -> bool:
         return any(entry["type"] == "Ready" and entry["status"] == "True" for entry in self.get()["status"].get("conditions", []))
 
-    def wait(self) -> "Pod":
+    def wait(self) -> Pod:
         until(f"the pod {self.name} is ready", self.is_ready, 180, 0.3)
         return self
 
@@ -174,7 +174,7 @@ class Namespace:
     def __init__(self, lab: Lab, name: str, mode: str | None = None) -> None:
         self.lab, self.name, self.mode, self.path = lab, name, mode, f"/api/v1/namespaces/{name}"
 
-    def __enter__(self) -> "Namespace":
+    def __enter__(self) -> Namespace:
         self.lab.kubectl("delete", "namespace", self.name, "--ignore-not-found", "--timeout=180s")
         self.lab.api("POST", "/api/v1/namespaces", {"metadata": {"name": self.name, "labels": {LABEL: self.mode} if self.mode else {}}})
         self.lab.api("POST", f"{self.path}/serviceaccounts", {"metadata": {"name": "default"}})

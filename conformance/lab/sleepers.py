@@ -147,18 +147,18 @@ class Web:
     def objects(self) -> list[Json]:
         return [self.service, self.route, self.deployment]
 
-    def routed_by(self, kind: str, listener: str) -> "Web":
+    def routed_by(self, kind: str, listener: str) -> Web:
         self.route["kind"] = kind
         self.route["spec"]["parentRefs"][0]["sectionName"] = listener
         if kind == "TCPRoute":
             del self.route["spec"]["hostnames"]
         return self
 
-    def without_label(self) -> "Web":
+    def without_label(self) -> Web:
         del self.deployment["metadata"]["labels"]
         return self
 
-    def gated(self) -> "Web":
+    def gated(self) -> Web:
         """Its pods are not ready until `open_gate` is called."""
         self.container["readinessProbe"] = {"exec": {"command": ["/web", "cat", f"{SHARED}/{self.name}"]}, "periodSeconds": 2, "timeoutSeconds": 10}
         return self

@@ -88,7 +88,7 @@ class Streams:
         self.stopped = threading.Event()
         self.thread = threading.Thread(target=self.work, daemon=True)
 
-    def __enter__(self) -> "Streams":
+    def __enter__(self) -> Streams:
         hard = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
         resource.setrlimit(resource.RLIMIT_NOFILE, (hard, hard))
         for number in range(self.count):

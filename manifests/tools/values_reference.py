@@ -88,7 +88,7 @@ class Section:
         if missing := schema["properties"].keys() - {key.value for key, _ in node.value}:
             raise ValueError(f"values.yaml lacks {prefix}{min(missing)}, which the schema accepts: add it with a comment")
 
-    def entries(self) -> Iterator[tuple[yaml.Node, "Section | str"]]:
+    def entries(self) -> Iterator[tuple[yaml.Node, Section | str]]:
         """Each key, with its section or its row of the table."""
         for key, node in self.node.value:
             schema, name = values_schema.resolved(self.schema["properties"][key.value], SCHEMA), self.prefix + key.value

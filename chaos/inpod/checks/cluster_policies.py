@@ -7,7 +7,7 @@ from inpod.check import Call, Outcome, Run, check, direct, in_parallel
 from inpod.checks.policies import CLIENTS, SERVERS, VAULT, enforce, ingress, matrix, pod_port
 from testkit.objects import Object, make
 
-EVERYONE = {"namespaces": {}}
+EVERYONE: Object = {"namespaces": {}}
 IN_OPEN = {"matchLabels": {"team": "open"}}
 
 

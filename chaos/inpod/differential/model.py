@@ -29,7 +29,7 @@ class Queues:
 
 
 class End:
-    other: "End"
+    other: End
 
     def __init__(self) -> None:
         self.written = 0

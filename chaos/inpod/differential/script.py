@@ -78,7 +78,7 @@ class Script:
     def complexity(self) -> tuple[int, ...]:
         return len(self.steps), len(self.removed_sides), self.target != "pod", self.family, sum(step.amount for step in self.steps)
 
-    def simplifications(self) -> Iterator["Script"]:
+    def simplifications(self) -> Iterator[Script]:
         def spliced(start: int, count: int, *steps: Step) -> Script:
             return dataclasses.replace(self, steps=self.steps[:start] + steps + self.steps[start + count:])
 

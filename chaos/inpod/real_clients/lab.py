@@ -67,7 +67,7 @@ def endpoint(pod: Pod) -> Object:
 class Backend:
     """A Service with one endpoint, and a spare pod for the next rollout."""
 
-    def __init__(self, lab: "Lab", client: str, way: Way, job: int) -> None:
+    def __init__(self, lab: Lab, client: str, way: Way, job: int) -> None:
         self.lab = lab
         self.client = client
         self.way = way

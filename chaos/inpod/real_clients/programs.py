@@ -36,8 +36,8 @@ def install_commands(client: str) -> list[list[object]]:
         "grpc-java": [
             ["cp", source / "pom.xml", target],
             ["mvn", "--batch-mode", "--quiet", "--file", target, f"-Dmaven.repo.local={CACHE}/maven", f"-DoutputDirectory={target}",
-             "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"],
-            ["javac", "-Xlint:all,-classfile", "-Werror", "-cp", f"{target}/*", "-d", target, source / "Client.java"],
+             "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"],
+            ["javac", "--release", "25", "-Xlint:all,-classfile", "-Werror", "-cp", f"{target}/*", "-d", target, source / "Client.java"],
         ],
         "chromium": [["bash", "-ec", '. "$1"; enter_node_project "$2"; node_modules/.bin/eslint --max-warnings 0 .', "bash",
                       HERE.parents[2] / ".ci/browser.sh", source]],

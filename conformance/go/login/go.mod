@@ -1,11 +1,10 @@
 module meshgate.dev/conformance/login
 
-go 1.26.0
+go 1.27.0
 
-require github.com/oauth2-proxy/mockoidc v0.0.0-20240214162133-caebfff84d25
+require github.com/oauth2-proxy/mockoidc v0.0.0-20261103160011-e06ed0b7cb7f
 
 require (
-	github.com/go-jose/go-jose/v3 v3.0.1 // indirect
-	github.com/golang-jwt/jwt/v5 v5.2.0 // indirect
-	golang.org/x/crypto v0.0.0-20220214200702-86341886e292 // indirect
+	github.com/go-jose/go-jose/v4 v4.1.9 // indirect
+	github.com/golang-jwt/jwt/v5 v5.5.0 // indirect
 )
