@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from large_cluster import machine
 from large_cluster.peers import Peer
 from large_cluster.site import Site
+from testkit import Failure
 
 EDIT_PAUSE_SECONDS = 0.2
 # Longer than the replacement of a pod takes.
@@ -41,6 +42,16 @@ def percentile(values: list[float], part: float) -> float:
     return sorted(values)[math.ceil(len(values) * part) - 1]
 
 
+def try_to_recover(site: Site) -> str:
+    """Says what happens after a failed scenario. A mesh that only lacked CPU time must recover once the pods stop changing."""
+    begun = time.monotonic()
+    try:
+        site.recover()
+    except Failure as failure:
+        return f"Without churn, the mesh did not recover: {failure}"
+    return f"Without churn, the mesh recovered in {time.monotonic() - begun:.0f} s."
+
+
 def measure(site: Site, scenario: Callable[[], None], replacements_per_second: float) -> Figures:
     """Times edits from the start of the scenario to its end, and then checks that the mesh converges."""
     is_over = threading.Event()
@@ -54,17 +65,24 @@ def measure(site: Site, scenario: Callable[[], None], replacements_per_second: f
     for peer in site.peers():
         # This resets the peak of its resident memory.
         (peer.proc / "clear_refs").write_text("5")
+    failure = None
     with site.cluster.churning(replacements_per_second), ThreadPoolExecutor(1) as pool:
         time.sleep(WARM_UP_SECONDS)
         before = read_totals(site)
         editor = pool.submit(edit)
         try:
-            scenario()
-        finally:
-            is_over.set()
-        times = editor.result()
+            try:
+                scenario()
+            finally:
+                is_over.set()
+            times = editor.result()
+        except Failure as error:
+            # The block must end normally, so that the changes that have begun are completed.
+            failure = error
         after = read_totals(site)
-    site.converge()
+    if failure:
+        raise Failure(f"{failure}\n{try_to_recover(site)}")
+    site.recover()
     seconds = after.time - before.time
     gateway = site.gateways[0]
     followers = {name: count - before.followers[name] for name, count in after.followers.items()}

@@ -68,8 +68,12 @@ class Site:
 
     def wait_for_followers(self, head: Head) -> None:
         if not self.followers.reach(head, EDIT_SECONDS):
-            count = self.leader.metrics().get("meshgate_config_followers", 0)
-            raise self.leader.failure(f"did not bring all light followers up to date within {EDIT_SECONDS} s. It has {count:,.0f} followers")
+            count = self.count_followers()
+            raise self.leader.failure(f"did not bring all light followers up to date within {EDIT_SECONDS} s. It has {count:,} followers")
+
+    def count_followers(self) -> int:
+        """The followers whose acknowledgements reach the leader, directly or through a relay."""
+        return int(self.leader.metrics().get("meshgate_config_followers", 0))
 
     def differences(self) -> list[str]:
         """Where a real replica's digest differs from the leader's, or a sample of a gateway's pods and endpoints from the cluster's."""
@@ -97,6 +101,13 @@ class Site:
         if scraped.get("meshgate_leader") != 1 or head[0] != self.epoch:
             raise self.leader.failure("has lost its Lease, so the figures are not those of one leader")
         self.wait_for_followers(head)
+
+    def recover(self) -> None:
+        """Waits until the mesh has converged, and the leader hears from all nodes. Call it while the cluster does not change."""
+        self.converge()
+        expected = len(self.cluster.live_nodes) + len(self.gateways)
+        if not poll(lambda: self.count_followers() >= expected, EDIT_SECONDS, 1):
+            raise self.leader.failure(f"has {self.count_followers():,} of {expected:,} followers")
 
 
 @contextlib.contextmanager
