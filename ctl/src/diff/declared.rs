@@ -69,10 +69,6 @@ pub fn of(config: &Config, served: &[ServedMatch<'_>]) -> Declared {
             && !policy.audit
         {
             add(format!("the pods in {}", key.namespace), "NetworkPolicies", authorization::network_policy(policy));
-        } else if let Resource::ClusterNetworkPolicy(policy) = &**resource
-            && !policy.audit
-        {
-            add("the cluster".to_owned(), "ClusterNetworkPolicies", authorization::cluster_policy(&key.name, policy));
         }
     }
     declared

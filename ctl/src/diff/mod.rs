@@ -8,6 +8,7 @@ mod access_log;
 mod authorization;
 mod changes;
 mod clients;
+mod cluster_policies;
 mod config;
 mod containment;
 mod declared;

@@ -168,6 +168,33 @@ fn a_lost_deny_or_network_identity_is_noticed() {
 }
 
 #[test]
+fn a_cluster_wide_rule_that_may_admit_more_is_a_lost_restriction() {
+    let side = |rules: &[(u16, &str)]| {
+        let policy = |(priority, action): &(u16, &str)| {
+            format!(
+                "{{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {{name: p{priority}}}, \
+                 spec: {{tier: Admin, priority: {priority}, subject: {{namespaces: {{}}}}, \
+                 ingress: [{{action: {action}, from: [{{namespaces: {{}}}}]}}]}}}}\n"
+            )
+        };
+        format!("{}\n{}", ROUTES.trim_end(), String::from_iter(rules.iter().map(policy)))
+    };
+    let assert_change = |before, after, kind| {
+        assert_noticed(&side(before), &side(after), [kind, "*", "ClusterNetworkPolicies"]);
+    };
+    let deny = &[(2, "Deny")];
+    assert_change(deny, &[(1, "Accept"), (2, "Deny")], LOST);
+    assert_change(deny, &[(1, "Pass"), (2, "Deny")], LOST);
+    assert_change(deny, &[(2, "Accept")], LOST);
+    assert_change(deny, &[], LOST);
+    assert_change(&[(1, "Pass"), (2, "Accept")], &[(2, "Accept")], LOST);
+    assert_change(&[], deny, "added_restriction");
+    assert_change(&[(1, "Accept"), (2, "Deny")], deny, "added_restriction");
+    let (code, report) = report(&side(deny), &side(&[(7, "Deny")]));
+    assert_eq!(code, 0, "another name and priority keep the order: {report:#}");
+}
+
+#[test]
 fn a_pod_that_leaves_its_policy_is_noticed() {
     let objects = "{apiVersion: meshgate.dev/v1alpha1, kind: AuthorizationPolicy, metadata: {name: cart}, spec: {\
         action: DENY, targetRefs: [{kind: Pod, selector: {matchLabels: {app: cart}}}], rules: [{}]}}\n---\n\
