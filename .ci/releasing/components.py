@@ -14,6 +14,8 @@ from commands import CARGO_PACKAGES, PROGRAMS, ROOT, Failure, run
 Json = dict[str, Any]
 LICENSE_FILE = re.compile(r"(un)?licen[cs]e|copying|copyright|notice", re.IGNORECASE)
 COMMON_LICENSES = Path("/usr/share/common-licenses")
+# A compiler from outside the distribution may put its own libgcc first. No package would describe that file in the SBOM.
+SYSTEM_LIBRARIES = f"/lib/{platform.machine()}-linux-gnu"
 
 
 @dataclasses.dataclass(frozen=True)
@@ -90,7 +92,7 @@ def gateway_api() -> Component:
 
 def system_packages(programs: Path) -> list[Component]:
     """The packages of this machine from which the image takes its libraries and CA certificates."""
-    libraries = set(re.findall(r"=> (/\S+)", run("ldd", *(programs / name for name in PROGRAMS))))
+    libraries = set(re.findall(r"=> (/\S+)", run("env", f"LD_LIBRARY_PATH={SYSTEM_LIBRARIES}", "ldd", *(programs / name for name in PROGRAMS))))
     # dpkg knows a library either below /lib or below /usr/lib.
     owners = run("dpkg-query", "--search", *(f"*{library.removeprefix('/usr')}" for library in libraries))
     return [system_package(name) for name in sorted({"ca-certificates", *re.findall(r"^(\S+): ", owners, re.MULTILINE)})]

@@ -132,6 +132,7 @@ class Release:
         labels = {"title": "meshgate", "version": VERSION, "revision": self.commit, "licenses": PACKAGE["license"]}
         options = [word for file in files for word in ("--file", file)]
         options += [word for key, value in labels.items() for word in ("--label", f"org.opencontainers.image.{key}={value}")]
+        options += ["--library-folder", components.SYSTEM_LIBRARIES]
         # They are stripped already, and stay identical to those in the archives.
         run(ROOT / "node/pack/run", "--keep-debug", "--bin", self.scratch, "--registry", self.registry, "--out", self.folder, *options)
         # A release has it in an archive, with its licenses.

@@ -42,6 +42,9 @@ pub(crate) struct Additions {
     /// One more program, at the same path, with its libraries
     #[arg(long = "program", value_name = "FILE")]
     programs: Vec<PathBuf>,
+    /// A folder whose libraries are preferred to those that this machine would load
+    #[arg(long, value_name = "DIR")]
+    library_folder: Option<PathBuf>,
     /// A label
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = label)]
     labels: Vec<Label>,
@@ -89,11 +92,11 @@ pub(crate) fn pack(programs: &Programs, reference: &Reference, additions: &Addit
         let program = read_program(source)?;
         let stripped = if additions.keep_debug { None } else { without_debug_information(source)? };
         files.add(destination, stripped.unwrap_or(program));
-        libraries.extend(libraries_of(source)?);
+        libraries.extend(libraries_of(source, additions.library_folder.as_deref())?);
     }
     for source in &additions.programs {
         files.add(path::absolute(source)?, read_program(source)?);
-        libraries.extend(libraries_of(source)?);
+        libraries.extend(libraries_of(source, additions.library_folder.as_deref())?);
     }
     for library in &libraries {
         files.add(without_parent_steps(library), Entry::read(library)?);
@@ -135,9 +138,10 @@ fn without_debug_information(program: &Path) -> Result<Option<Entry>> {
 }
 
 /// The files that the dynamic loader would map, and the loader itself.
-fn libraries_of(program: &Path) -> Result<Vec<PathBuf>> {
+fn libraries_of(program: &Path, preferred: Option<&Path>) -> Result<Vec<PathBuf>> {
     // `cargo run` sets the variable to folders of the toolchain. `ldd` fails on a static program, and lists nothing.
-    let ldd = Command::new("ldd").arg(path::absolute(program)?).env_remove("LD_LIBRARY_PATH").output();
+    let search_path = preferred.map(path::absolute).transpose()?.unwrap_or_default();
+    let ldd = Command::new("ldd").arg(path::absolute(program)?).env("LD_LIBRARY_PATH", search_path).output();
     let listing = ldd.context("cannot run ldd, which comes with the C library")?.stdout;
     parse_ldd(&String::from_utf8_lossy(&listing)).with_context(|| format!("{} cannot run here", program.display()))
 }
