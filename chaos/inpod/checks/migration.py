@@ -254,6 +254,8 @@ def crash_pauses(run: Run) -> None:
                 crash(run, *nodes)
                 must_be_whole(run, traffic)
         closed, reset = stalled(fixture, 10_000), stalled(fixture, 10_000)
+        # The client's kernel completes a handshake before its peer has given the connection to the helper.
+        wait_for_protection(run, one, len(transfers + closed + reset) + len(traffic.directions) // 2)
         one.peer.kill()
         for transfer in closed:
             transfer.send(30_000)
