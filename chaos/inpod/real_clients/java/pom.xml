@@ -8,7 +8,7 @@
     <dependency>
       <groupId>io.grpc</groupId>
       <artifactId>grpc-netty-shaded</artifactId>
-      <version>1.87.0</version>
+      <version>1.86.0</version>
     </dependency>
     <dependency>
       <groupId>com.google.code.gson</groupId>
