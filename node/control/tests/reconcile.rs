@@ -343,9 +343,10 @@ async fn a_private_key_stays_out_of_what_is_published() {
     let first = running.next(&applied).await;
     let certificate = Key::new(Kind::Certificate, "shop", "pair");
     assert!(first.changes.iter().any(|change| change.key == certificate), "it is served: {:?}", first.changes);
-    // Whatever follows the version and algorithm in PKCS#8 is the secret itself.
+    // In PKCS#8, an elliptic curve's secret follows the version 1, the tag of an octet string and its length.
     let der = pair.signing_key.serialized_der();
-    let needle = &der[der.len() - 100..][..32];
+    let secret_at = der.windows(4).position(|bytes| bytes == [0x02, 0x01, 0x01, 0x04]).unwrap() + 5;
+    let needle = &der[secret_at..][..32];
     for change in &first.changes {
         let value = change.value.as_deref().unwrap_or_default();
         assert!(!value.windows(needle.len()).any(|window| window == needle), "{} holds the key", change.key);
