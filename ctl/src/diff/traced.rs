@@ -49,7 +49,7 @@ impl<'c> Tracer<'c> {
         let request = http::Request::builder().version(http::Version::HTTP_2);
         let mut request = request.method(probe.method.as_str()).uri(site.url(probe));
         for (name, value) in &probe.headers {
-            request = request.header(name, value);
+            request = request.header(name, value.as_bytes());
         }
         let (parts, ()) = request.body(()).ok()?.into_parts();
         let Some(gateway) = gateway else { return Some(site.unserved(probe)) };

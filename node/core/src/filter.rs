@@ -216,7 +216,7 @@ pub fn apply_rewrite(
     headers: &mut HeaderMap,
 ) -> Result<Option<String>, Refused> {
     if let Some(host) = &rewrite.hostname
-        && let Ok(value) = HeaderValue::from_str(host)
+        && let Ok(value) = HeaderValue::from_bytes(host.as_bytes())
     {
         headers.insert(HOST, value);
     }

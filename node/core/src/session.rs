@@ -151,7 +151,7 @@ impl SessionPersistence {
                 text.push_str(&format!("; Expires={}", date(u64::from(session.seen) + left.max(1))));
             }
         }
-        if let Ok(value) = HeaderValue::try_from(text) {
+        if let Ok(value) = HeaderValue::try_from(text.into_bytes()) {
             headers.append(SET_COOKIE, value);
         }
     }

@@ -11,6 +11,9 @@ use crate::support::connect;
 
 const PASSWORD: &str = "basicAuth: {secretRef: {name: users}, userHeader: X-User}";
 const ANN: &str = "authorization: Basic YW5uOnBhc3N3b3Jk\r\n";
+const ZOE: &str = "authorization: Basic em/DqzpwYXNzd29yZA==\r\n";
+/// The digest of both users' password.
+const DIGEST: &str = "{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g=";
 const KEY: &str = "x-api-key: 0123456789abcdef0123\r\n";
 const CHALLENGE: &str = "/.well-known/acme-challenge/token-1";
 
@@ -75,7 +78,7 @@ impl Site {
         });
         let mut base = vec![
             route("app", ""),
-            manifest("Secret", "users", "stringData: {.htpasswd: 'ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g='}"),
+            manifest("Secret", "users", &format!(r#"stringData: {{.htpasswd: "ann:{DIGEST}\nzoë:{DIGEST}"}}"#)),
             manifest("Secret", "keys", "stringData: {till: 0123456789abcdef0123}"),
         ];
         for (name, pod) in [("app", pod(|_| "200 OK".to_owned())), ("checker", checker)] {
@@ -207,6 +210,7 @@ fn any_one_method_admits_and_a_wrong_credential_is_refused() {
     let methods = format!("{PASSWORD}, apiKeys: {{secretRefs: [{{name: keys}}]}}");
     let site = Site::start(22, &[policy("staff", &format!("anyOf: [basicAuth, apiKeys], {methods}"))]);
     assert!(site.expect("GET a.test/", ANN, 200).contains("x-user: ann\n"));
+    assert!(site.expect("GET a.test/", ZOE, 200).contains("x-user: zoë\n"), "a name need not be ASCII");
     assert!(!site.expect("GET a.test/", &format!("{KEY}x-user: admin\r\n"), 200).contains("x-user"));
     assert_eq!(site.expect("GET a.test/", "", 401).matches("www-authenticate").count(), 2);
     site.expect("GET a.test/", &format!("{ANN}x-api-key: wrong\r\n"), 401);

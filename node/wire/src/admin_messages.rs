@@ -279,7 +279,7 @@ fn parts(request: &pb::ExplainRequest) -> Result<request::Parts, http::Error> {
     let url = escaped(request.url.as_bytes(), |byte| matches!(byte, b'"' | b'<' | b'>' | b'`'));
     let mut builder = Request::builder().method(request.method.as_str()).uri(url);
     for header in &request.headers {
-        builder = builder.header(&header.name, &header.value);
+        builder = builder.header(&header.name, header.value.as_bytes());
     }
     Ok(builder.body(())?.into_parts().0)
 }

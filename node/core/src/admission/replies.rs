@@ -57,7 +57,7 @@ pub fn rule_reply(reply: &RuleReply) -> LocalReply {
         (Some(location), _) => LocalReply::redirect(reply.status, location),
         (_, Some((media_type, body))) => {
             let mut local = error("");
-            let headers = HeaderValue::try_from(media_type).ok().map(|value| (CONTENT_TYPE, value));
+            let headers = HeaderValue::try_from(media_type.as_bytes()).ok().map(|value| (CONTENT_TYPE, value));
             local.headers = Some(Box::new(headers.into_iter().collect()));
             local.body = Some(Box::new(body.clone().into()));
             local

@@ -122,7 +122,7 @@ fn varies(cors: &Cors) -> bool {
 }
 
 fn joined(names: &[String]) -> Option<HeaderValue> {
-    if names.is_empty() { None } else { HeaderValue::try_from(names.join(", ")).ok() }
+    if names.is_empty() { None } else { HeaderValue::try_from(names.join(", ").into_bytes()).ok() }
 }
 
 /// The value of `Access-Control-Allow-Origin`, if the origin is allowed.

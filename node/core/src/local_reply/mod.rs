@@ -64,7 +64,7 @@ impl LocalReply {
 
     /// A redirect.
     pub fn redirect(status: u16, location: &str) -> Self {
-        let location = HeaderValue::from_str(location).ok();
+        let location = HeaderValue::from_bytes(location.as_bytes()).ok();
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::FOUND);
         match location {
             Some(location) => LocalReply { location: Some(location), ..LocalReply::error(status, "redirect", "") },
@@ -74,7 +74,9 @@ impl LocalReply {
 
     /// A 401 that asks for Basic credentials (RFC 7617).
     pub fn unauthorized(realm: &str) -> Self {
-        LocalReply::unauthenticated(HeaderValue::try_from(format!("Basic realm=\"{realm}\"")).ok().as_ref())
+        LocalReply::unauthenticated(
+            HeaderValue::try_from(format!("Basic realm=\"{realm}\"").into_bytes()).ok().as_ref(),
+        )
     }
 
     /// A 401 with an optional `WWW-Authenticate` challenge.

@@ -102,7 +102,11 @@ pub(super) mod decode {
     }
 
     pub(in crate::resource) fn response_defaults(message: pb::ResponseDefaults) -> Decoded<ResponseDefaults> {
-        let hsts = message.hsts.map(|value| value.parse()).transpose().map_err(|_| "a header value is invalid")?;
+        let hsts = message
+            .hsts
+            .map(|value| value.into_bytes().try_into())
+            .transpose()
+            .map_err(|_| "a header value is invalid")?;
         Ok(ResponseDefaults { hide: all(message.hide, header_name)?, hsts, set: headers(message.set)? })
     }
 

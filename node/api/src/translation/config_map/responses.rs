@@ -23,7 +23,11 @@ pub(super) fn read(reader: &mut Reader<'_>, settings: &mut ControllerSettings) {
         settings.traffic.filters.push(Filter::Compress(Compression { codings }));
     }
     let hide = hidden(reader).iter().filter_map(|name| modifiable(name)).collect();
-    let defaults = ResponseDefaults { hide, hsts: hsts(reader).and_then(|value| value.parse().ok()), set: Vec::new() };
+    let defaults = ResponseDefaults {
+        hide,
+        hsts: hsts(reader).and_then(|value| value.into_bytes().try_into().ok()),
+        set: Vec::new(),
+    };
     settings.traffic.filters.push(Filter::ResponseDefaults(Box::new(defaults)));
     settings.add_headers = reader.reference("add-headers");
     settings.proxy_set_headers = reader.reference("proxy-set-headers");

@@ -179,7 +179,9 @@ pub(super) fn path_texts(ranges: &[PathRange]) -> impl Iterator<Item = &str> {
 /// Headers for which all conditions hold.
 pub(super) fn headers_that_meet(conditions: &[HeaderCondition]) -> HeaderMap {
     let header = |it: &HeaderCondition| {
-        HeaderName::try_from(&it.name).ok().zip(HeaderValue::from_str(it.value.as_deref().unwrap_or_default()).ok())
+        HeaderName::try_from(&it.name)
+            .ok()
+            .zip(HeaderValue::from_bytes(it.value.as_deref().unwrap_or_default().as_bytes()).ok())
     };
     conditions.iter().filter_map(header).collect()
 }

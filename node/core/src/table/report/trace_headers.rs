@@ -40,7 +40,7 @@ impl Message {
     fn touch(&mut self, name: &str) {
         let Ok(name) = HeaderName::try_from(name) else { return };
         if !self.touched.contains(&name) {
-            let placeholder = HeaderValue::try_from(placeholder(self.origin, name.as_str()));
+            let placeholder = HeaderValue::try_from(placeholder(self.origin, name.as_str()).into_bytes());
             self.headers.extend(placeholder.ok().map(|value| (name.clone(), value)));
             self.touched.push(name);
         }
@@ -149,7 +149,7 @@ impl<'a> HeaderTrace<'a> {
 
     fn expand(&self, template: &Template) -> Option<HeaderValue> {
         let value = match template.as_literal() {
-            Some(text) => HeaderValue::try_from(as_text(text)).ok(),
+            Some(text) => HeaderValue::try_from(as_text(text).into_bytes()).ok(),
             None => template.header_value(&self.symbolic()),
         };
         value.filter(|value| !value.is_empty())

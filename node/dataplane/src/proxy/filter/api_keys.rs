@@ -16,7 +16,7 @@ pub(super) fn verify(filter: &Arc<ApiKeys>, key: &[u8], request: &mut FilteredRe
     let digest = KeyDigest::of(key);
     let client = clients.ok_or(local_reply::RULE_BROKEN)?.find(digest).cloned();
     let client = client.ok_or_else(|| local_reply::API_KEY_INVALID.for_api_key())?;
-    let name = HeaderValue::from_str(&client).map_err(|_| local_reply::RULE_BROKEN)?;
+    let name = HeaderValue::from_bytes(client.as_bytes()).map_err(|_| local_reply::RULE_BROKEN)?;
     request.parts.headers.insert(filter.client_header.clone(), name);
     request.identity.api_client = Some(client);
     request.identity.credentials.push(VerifiedCredential::ApiKey(digest));

@@ -19,8 +19,12 @@ pub(super) async fn require(
         return Err(LocalReply::unauthorized(&auth.realm));
     }
     if let Some(name) = user_header {
-        let user =
-            request.parts.headers.get(AUTHORIZATION).and_then(credentials).and_then(|(user, _)| user.try_into().ok());
+        let user = request
+            .parts
+            .headers
+            .get(AUTHORIZATION)
+            .and_then(credentials)
+            .and_then(|(user, _)| user.into_bytes().try_into().ok());
         let (name, user): (HeaderName, HeaderValue) = name.try_into().ok().zip(user).ok_or(local_reply::RULE_BROKEN)?;
         request.parts.headers.insert(name, user);
     }

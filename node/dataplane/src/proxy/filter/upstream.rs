@@ -64,7 +64,7 @@ fn strategy(how: &Balancing, request: &FilteredRequest<'_>) -> Option<Strategy> 
 
 /// Sets the headers from which an error backend builds its page, in place of any that the client sent.
 pub(crate) fn describe_error(code: u16, backend: &ErrorBackend, route: &Key, headers: &mut HeaderMap) {
-    let text = |text: &str| HeaderValue::from_str(text).ok();
+    let text = |text: &str| HeaderValue::from_bytes(text.as_bytes()).ok();
     let values = [
         ("x-code", Some(HeaderValue::from(code))),
         ("x-format", headers.get(header::ACCEPT).cloned()),

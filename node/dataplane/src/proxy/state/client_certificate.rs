@@ -99,7 +99,7 @@ impl PresentedChain {
         };
         let certificate = if rules.forward { escaped_pem(leaf) } else { String::new() };
         let headers = [outcome.to_owned(), subject, issuer, certificate]
-            .map(|text| HeaderValue::try_from(text).ok().filter(|value| !value.is_empty()));
+            .map(|text| HeaderValue::try_from(text.into_bytes()).ok().filter(|value| !value.is_empty()));
         let verdict = Arc::new(Verdict { check: check.clone(), result, is_subject_allowed, headers });
         *last = Some((Arc::clone(bundle), Arc::clone(&verdict)));
         Some(verdict)
@@ -158,8 +158,8 @@ impl ForwardedCertificate {
     pub fn set(&mut self, leaf: &[u8], intermediates: &[Vec<u8>]) {
         let item = |der: &[u8]| format!(":{}:", BASE64.encode(der));
         let chain = intermediates.iter().map(|der| item(der)).collect::<Vec<_>>().join(", ");
-        self.values =
-            [item(leaf), chain].map(|text| HeaderValue::try_from(text).ok().filter(|value| !value.is_empty()));
+        self.values = [item(leaf), chain]
+            .map(|text| HeaderValue::try_from(text.into_bytes()).ok().filter(|value| !value.is_empty()));
     }
 
     /// Sets the headers of a request, and removes those that the client sent.

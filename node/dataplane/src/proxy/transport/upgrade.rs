@@ -32,7 +32,7 @@ pub(crate) fn prepare_request(canonical: &Canonical, parts: &mut request::Parts,
     }
     let protocol = if extended_connect { Some(WEBSOCKET) } else { canonical.upgrade.as_deref() };
     let Some(protocol) = protocol.filter(|protocol| can_upgrade && is_valid_request(protocol, parts)) else { return };
-    if let Ok(protocol) = HeaderValue::from_str(protocol) {
+    if let Ok(protocol) = HeaderValue::from_bytes(protocol.as_bytes()) {
         parts.headers.insert(UPGRADE, protocol);
         parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }

@@ -139,7 +139,7 @@ fn open_headers(context: &ProxyContext, table: &Table, sealed: &SecretValue) -> 
     let lines = decrypt(table, context.keys.as_deref(), sealed)?;
     let parse = |line: &str| {
         let (name, value) = line.split_once(':')?;
-        let mut value = HeaderValue::try_from(value).ok()?;
+        let mut value = HeaderValue::try_from(value.as_bytes()).ok()?;
         value.set_sensitive(true);
         Some((HeaderName::try_from(name).ok()?, value))
     };

@@ -57,7 +57,7 @@ fn check_request(auth: &ExternalAuth, request: &FilteredRequest<'_>) -> Option<r
     ];
     let is_set = |name: &str| auth.options.set_headers.iter().any(|(own, _)| own.eq_ignore_ascii_case(name));
     for (name, value) in described.into_iter().filter(|(name, _)| !is_set(name)) {
-        head.headers.insert(name, HeaderValue::from_str(value).ok()?);
+        head.headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).ok()?);
     }
     Some(head)
 }

@@ -38,7 +38,7 @@ pub(super) fn build(auth: &ExternalAuth, request: &FilteredRequest<'_>) -> Optio
     let [scheme, host, client] = [Variable::Scheme, Variable::Authority, Variable::Client]
         .map(|variable| String::from_utf8_lossy(&variables.value(&variable)).into_owned());
     let mut set = |name, value: &str| -> Option<()> {
-        headers.insert(HeaderName::from_static(name), HeaderValue::from_str(value).ok()?);
+        headers.insert(HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).ok()?);
         Some(())
     };
     set("host", if auth.host.is_empty() { &host } else { &auth.host })?;

@@ -53,7 +53,7 @@ pub(super) fn check_request(
         ("x-forwarded-for", &connection.client_address(sent).to_string()),
     ];
     for (name, value) in described {
-        headers.insert(name, HeaderValue::from_str(value).ok()?);
+        headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).ok()?);
     }
     Some((head, body))
 }

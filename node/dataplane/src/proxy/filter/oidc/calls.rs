@@ -58,8 +58,13 @@ pub(super) async fn post(site: &Site, url: &str, secret_in_body: bool, fields: &
 
 /// Gets a document with an access token.
 pub(super) async fn get(site: &Site, url: &str, access_token: &str) -> Received {
-    call(site, url, Request::builder().header(header::AUTHORIZATION, format!("Bearer {access_token}")), String::new())
-        .await
+    call(
+        site,
+        url,
+        Request::builder().header(header::AUTHORIZATION, format!("Bearer {access_token}").into_bytes()),
+        String::new(),
+    )
+    .await
 }
 
 async fn call(site: &Site, url: &str, request: request::Builder, body: String) -> Received {

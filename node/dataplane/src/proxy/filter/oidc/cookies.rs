@@ -76,7 +76,7 @@ impl<'s> CookieGroup<'s> {
         let (prefix, secure) = (&self.prefix, if self.is_secure { "; Secure" } else { "" });
         let text =
             format!("{prefix}{suffix}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{domain}{secure}");
-        HeaderValue::try_from(text).ok()
+        HeaderValue::try_from(text.into_bytes()).ok()
     }
 }
 
