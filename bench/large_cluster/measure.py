@@ -46,7 +46,7 @@ def try_to_recover(site: Site) -> str:
     """Says what happens after a failed scenario. A mesh that only lacked CPU time must recover once the pods stop changing."""
     begun = time.monotonic()
     try:
-        site.recover()
+        site.settle()
     except Failure as failure:
         return f"Without churn, the mesh did not recover: {failure}"
     return f"Without churn, the mesh recovered in {time.monotonic() - begun:.0f} s."
@@ -71,18 +71,18 @@ def measure(site: Site, scenario: Callable[[], None], replacements_per_second: f
         before = read_totals(site)
         editor = pool.submit(edit)
         try:
-            try:
-                scenario()
-            finally:
-                is_over.set()
+            scenario()
+            is_over.set()
             times = editor.result()
+            after = read_totals(site)
         except Failure as error:
             # The block must end normally, so that the changes that have begun are completed.
             failure = error
-        after = read_totals(site)
+        finally:
+            is_over.set()
     if failure:
         raise Failure(f"{failure}\n{try_to_recover(site)}")
-    site.recover()
+    site.settle()
     seconds = after.time - before.time
     gateway = site.gateways[0]
     followers = {name: count - before.followers[name] for name, count in after.followers.items()}

@@ -102,7 +102,7 @@ class Site:
             raise self.leader.failure("has lost its Lease, so the figures are not those of one leader")
         self.wait_for_followers(head)
 
-    def recover(self) -> None:
+    def settle(self) -> None:
         """Waits until the mesh has converged, and the leader hears from all nodes. Call it while the cluster does not change."""
         self.converge()
         expected = len(self.cluster.live_nodes) + len(self.gateways)

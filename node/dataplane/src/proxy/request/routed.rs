@@ -85,8 +85,5 @@ pub(super) fn debug_header(
     matched: &Matched<'_>,
 ) -> Option<HeaderValue> {
     let (node, namespace, name) = (&context.node, &matched.route.namespace, &matched.route.name);
-    format!("{way} node={node} route={namespace}/{name}#{} rev={}", matched.rule(), table.head())
-        .into_bytes()
-        .try_into()
-        .ok()
+    format!("{way} node={node} route={namespace}/{name}#{} rev={}", matched.rule(), table.head()).try_into().ok()
 }
