@@ -186,6 +186,23 @@ fn an_image_takes_further_files_programs_and_labels() {
 }
 
 #[test]
+fn the_libraries_of_the_library_folder_are_preferred() {
+    let scratch = Scratch::new();
+    let libraries = |options: &str| {
+        scratch.pack(&format!("--bin . --out out {options}")).unwrap();
+        let mut files = read_image(&scratch.read("out/image.tar")).files;
+        files.retain(|path, _| path.ends_with("/libc.so.6"));
+        Vec::from_iter(files)
+    };
+    let mut copy = libraries("").remove(0).1.bytes;
+    copy.extend(b"a mark");
+    fs::create_dir(scratch.path("preferred")).unwrap();
+    fs::write(scratch.path("preferred/libc.so.6"), copy).unwrap();
+    let [(_, packed)] = &libraries("--library-folder preferred")[..] else { panic!("expected one C library") };
+    assert!(packed.bytes.ends_with(b"a mark"));
+}
+
+#[test]
 fn a_mistake_is_named_and_writes_no_image() {
     let scratch = Scratch::new();
     fs::write(scratch.path("build"), "exit 101").unwrap();
