@@ -43,7 +43,7 @@ fn enforced(config: &Config) -> Policies<'_> {
         Resource::ClusterNetworkPolicy(policy) if !policy.audit => Some((&*key.name, &**policy)),
         _ => None,
     }));
-    policies.sort_by_key(|(name, policy)| (policy.tier, policy.priority, *name));
+    policies.sort_by_key(|(name, policy)| policy.rank(name));
     policies
 }
 

@@ -167,31 +167,38 @@ fn a_lost_deny_or_network_identity_is_noticed() {
     assert!(changes(&report).contains(&[LOST, "shop.example", "networkPolicy"]), "{report:#}");
 }
 
+/// The routes, and a ClusterNetworkPolicy for each tier, priority and action. Its rule is for all namespaces.
+fn with_cluster_policies(direction: &str, rules: &[(&str, u16, &str)]) -> String {
+    let peers = if direction == "ingress" { "from" } else { "to" };
+    let policy = |(tier, priority, action): &(&str, u16, &str)| {
+        format!(
+            "{{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {{name: p{priority}}}, \
+             spec: {{tier: {tier}, priority: {priority}, subject: {{namespaces: {{}}}}, \
+             {direction}: [{{action: {action}, {peers}: [{{namespaces: {{}}}}]}}]}}}}\n"
+        )
+    };
+    format!("{}\n{}", ROUTES.trim_end(), String::from_iter(rules.iter().map(policy)))
+}
+
 #[test]
 fn a_cluster_wide_rule_that_may_admit_more_is_a_lost_restriction() {
-    let side = |rules: &[(u16, &str)]| {
-        let policy = |(priority, action): &(u16, &str)| {
-            format!(
-                "{{apiVersion: policy.networking.k8s.io/v1beta1, kind: ClusterNetworkPolicy, metadata: {{name: p{priority}}}, \
-                 spec: {{tier: Admin, priority: {priority}, subject: {{namespaces: {{}}}}, \
-                 ingress: [{{action: {action}, from: [{{namespaces: {{}}}}]}}]}}}}\n"
-            )
+    for direction in ["ingress", "egress"] {
+        let side = |rules| with_cluster_policies(direction, rules);
+        let assert_change = |before, after, kind| {
+            assert_noticed(&side(before), &side(after), [kind, "*", "ClusterNetworkPolicies"]);
         };
-        format!("{}\n{}", ROUTES.trim_end(), String::from_iter(rules.iter().map(policy)))
-    };
-    let assert_change = |before, after, kind| {
-        assert_noticed(&side(before), &side(after), [kind, "*", "ClusterNetworkPolicies"]);
-    };
-    let deny = &[(2, "Deny")];
-    assert_change(deny, &[(1, "Accept"), (2, "Deny")], LOST);
-    assert_change(deny, &[(1, "Pass"), (2, "Deny")], LOST);
-    assert_change(deny, &[(2, "Accept")], LOST);
-    assert_change(deny, &[], LOST);
-    assert_change(&[(1, "Pass"), (2, "Accept")], &[(2, "Accept")], LOST);
-    assert_change(&[], deny, "added_restriction");
-    assert_change(&[(1, "Accept"), (2, "Deny")], deny, "added_restriction");
-    let (code, report) = report(&side(deny), &side(&[(7, "Deny")]));
-    assert_eq!(code, 0, "another name and priority keep the order: {report:#}");
+        let deny = &[("Admin", 2, "Deny")];
+        assert_change(deny, &[("Admin", 1, "Accept"), ("Admin", 2, "Deny")], LOST);
+        assert_change(deny, &[("Admin", 1, "Pass"), ("Admin", 2, "Deny")], LOST);
+        assert_change(deny, &[("Admin", 2, "Accept")], LOST);
+        assert_change(deny, &[("Baseline", 2, "Deny")], LOST);
+        assert_change(deny, &[], LOST);
+        assert_change(&[("Admin", 1, "Pass"), ("Admin", 2, "Accept")], &[("Admin", 2, "Accept")], LOST);
+        assert_change(&[], deny, "added_restriction");
+        assert_change(&[("Admin", 1, "Accept"), ("Admin", 2, "Deny")], deny, "added_restriction");
+        let (code, report) = report(&side(deny), &side(&[("Admin", 7, "Deny")]));
+        assert_eq!(code, 0, "another name and priority keep the order: {report:#}");
+    }
 }
 
 #[test]

@@ -22,6 +22,13 @@ pub struct ClusterNetworkPolicy {
     pub audit: bool,
 }
 
+impl ClusterNetworkPolicy {
+    /// Policies are evaluated in the order of this value.
+    pub fn rank<'n>(&self, name: &'n str) -> (Tier, u16, &'n str) {
+        (self.tier, self.priority, name)
+    }
+}
+
 /// The place of a ClusterNetworkPolicy in the order of evaluation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]

@@ -38,8 +38,8 @@ impl ClusterPolicies {
         let all = Arc::make_mut(&mut self.0);
         let before = all.iter().position(|(known, _)| **known == *key).map(|at| all.remove(at).1);
         if let Some(policy) = policy {
-            let rank = (policy.tier, policy.priority, key);
-            let at = all.partition_point(|(key, known)| (known.tier, known.priority, &**key) < rank);
+            let rank = policy.rank(&key.name);
+            let at = all.partition_point(|(key, known)| known.rank(&key.name) < rank);
             all.insert(at, (Arc::new(key.clone()), Arc::clone(policy)));
         }
         before
