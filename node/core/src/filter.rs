@@ -6,6 +6,7 @@ use http::header::{CONNECTION, CONTENT_LENGTH, HOST, TE, TRAILER, TRANSFER_ENCOD
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 
 use crate::header_name::remove_other_spellings;
+use crate::header_value;
 use crate::route_regex::RouteRegex;
 use crate::sanitize::path::{assembled, decoded, hides_dots, rewritten};
 use crate::sanitize::{Refused, join_cookies};
@@ -196,7 +197,7 @@ fn adds_cookie(modifier: &HeaderModifier) -> bool {
 }
 
 fn field(name: &str, value: &str) -> Option<(HeaderName, HeaderValue)> {
-    Some((modifiable(name)?, HeaderValue::from_bytes(value.trim().as_bytes()).ok()?))
+    Some((modifiable(name)?, header_value::from_text(value.trim())?))
 }
 
 /// Parses a header name, and returns it only if routes may modify that header.
@@ -216,7 +217,7 @@ pub fn apply_rewrite(
     headers: &mut HeaderMap,
 ) -> Result<Option<String>, Refused> {
     if let Some(host) = &rewrite.hostname
-        && let Ok(value) = HeaderValue::from_bytes(host.as_bytes())
+        && let Some(value) = header_value::from_text(host.as_str())
     {
         headers.insert(HOST, value);
     }

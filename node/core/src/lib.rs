@@ -24,6 +24,7 @@ pub mod credential;
 pub mod evaluate;
 pub mod filter;
 pub mod header_name;
+pub mod header_value;
 pub mod htpasswd;
 pub mod intent;
 pub mod jwk;

@@ -7,10 +7,11 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use http::HeaderMap;
 use http::header::SET_COOKIE;
-use http::{HeaderMap, HeaderValue};
 
 use crate::filter::modifiable;
+use crate::header_value;
 use crate::snapshot::{Backend, BackendTarget, CookieFormat, Key, Kind, SameSite, SessionPersistence};
 use crate::table::{Endpoint, Table};
 
@@ -124,7 +125,7 @@ impl SessionPersistence {
     /// Adds a session token to the response headers, with these options for a cookie.
     pub fn write_token(&self, session: &SessionToken, token: &str, options: CookieOptions, headers: &mut HeaderMap) {
         let Some(cookie) = &self.cookie else {
-            if let (Some(name), Ok(value)) = (modifiable(&self.name), HeaderValue::from_str(token)) {
+            if let (Some(name), Some(value)) = (modifiable(&self.name), header_value::from_text(token)) {
                 headers.insert(name, value);
             }
             return;
@@ -151,7 +152,7 @@ impl SessionPersistence {
                 text.push_str(&format!("; Expires={}", date(u64::from(session.seen) + left.max(1))));
             }
         }
-        if let Ok(value) = HeaderValue::try_from(text.into_bytes()) {
+        if let Some(value) = header_value::from_text(text) {
             headers.append(SET_COOKIE, value);
         }
     }
@@ -187,6 +188,7 @@ fn digest(texts: &[&str]) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use http::HeaderValue;
     use http::header::COOKIE;
 
     use super::*;

@@ -176,7 +176,7 @@ impl State {
         let (path, query) = path.split_once('?').map_or((path, None), |(path, query)| (path, Some(query)));
         let mut headers = HeaderMap::new();
         for (name, value) in rest.iter().filter_map(|word| word.strip_prefix("header:")?.split_once('=')) {
-            headers.append(HeaderName::try_from(name).unwrap(), HeaderValue::from_str(value).unwrap());
+            headers.append(HeaderName::try_from(name).unwrap(), HeaderValue::try_from(value).unwrap());
         }
         let method = Method::from_bytes(method.as_bytes()).unwrap();
         let sni = rest.iter().find_map(|word| word.strip_prefix("sni="));

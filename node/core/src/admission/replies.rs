@@ -1,9 +1,10 @@
 //! The local replies that depend on the settings of a filter or a policy.
 
+use http::StatusCode;
 use http::header::CONTENT_TYPE;
-use http::{HeaderValue, StatusCode};
 
 use crate::evaluate::RuleReply;
+use crate::header_value;
 use crate::local_reply::{self, DIRECT_RESPONSE, LocalReply};
 use crate::snapshot::{ClientCertificateCheck, ClientCertificateMode, DirectResponse};
 use crate::table::Denial;
@@ -57,7 +58,7 @@ pub fn rule_reply(reply: &RuleReply) -> LocalReply {
         (Some(location), _) => LocalReply::redirect(reply.status, location),
         (_, Some((media_type, body))) => {
             let mut local = error("");
-            let headers = HeaderValue::try_from(media_type.as_bytes()).ok().map(|value| (CONTENT_TYPE, value));
+            let headers = header_value::from_text(media_type.as_str()).map(|value| (CONTENT_TYPE, value));
             local.headers = Some(Box::new(headers.into_iter().collect()));
             local.body = Some(Box::new(body.clone().into()));
             local

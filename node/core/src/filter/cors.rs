@@ -7,6 +7,7 @@ use http::header::{
 };
 use http::{HeaderMap, HeaderValue, Method};
 
+use crate::header_value;
 use crate::snapshot::Cors;
 
 /// The headers of a preflight response, which is a local 204. Returns `None` if the request is not a preflight
@@ -122,7 +123,7 @@ fn varies(cors: &Cors) -> bool {
 }
 
 fn joined(names: &[String]) -> Option<HeaderValue> {
-    if names.is_empty() { None } else { HeaderValue::try_from(names.join(", ").into_bytes()).ok() }
+    if names.is_empty() { None } else { header_value::from_text(names.join(", ")) }
 }
 
 /// The value of `Access-Control-Allow-Origin`, if the origin is allowed.

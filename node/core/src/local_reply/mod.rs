@@ -4,6 +4,7 @@
 
 mod catalog;
 
+use crate::header_value;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header};
 
@@ -64,7 +65,7 @@ impl LocalReply {
 
     /// A redirect.
     pub fn redirect(status: u16, location: &str) -> Self {
-        let location = HeaderValue::from_bytes(location.as_bytes()).ok();
+        let location = header_value::from_text(location);
         let status = StatusCode::from_u16(status).unwrap_or(StatusCode::FOUND);
         match location {
             Some(location) => LocalReply { location: Some(location), ..LocalReply::error(status, "redirect", "") },
@@ -74,9 +75,7 @@ impl LocalReply {
 
     /// A 401 that asks for Basic credentials (RFC 7617).
     pub fn unauthorized(realm: &str) -> Self {
-        LocalReply::unauthenticated(
-            HeaderValue::try_from(format!("Basic realm=\"{realm}\"").into_bytes()).ok().as_ref(),
-        )
+        LocalReply::unauthenticated(header_value::from_text(format!("Basic realm=\"{realm}\"")).as_ref())
     }
 
     /// A 401 with an optional `WWW-Authenticate` challenge.

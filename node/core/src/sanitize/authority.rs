@@ -6,6 +6,7 @@ use http::header::HOST;
 use http::{HeaderValue, Version, request};
 
 use super::normal_form::lowered;
+use crate::header_value;
 
 /// Longest host name, in bytes (RFC 1035 2.3.4).
 const HOST_LIMIT: usize = 253;
@@ -132,7 +133,7 @@ fn find(
 #[inline(always)]
 pub(super) fn set_host(parts: &mut request::Parts) -> Option<HeaderValue> {
     let Some(target) = parts.uri.authority() else { return parts.headers.get(HOST).cloned() };
-    let value = HeaderValue::from_str(target.as_str()).ok()?;
+    let value = header_value::from_text(target.as_str())?;
     parts.headers.insert(HOST, value.clone());
     Some(value)
 }

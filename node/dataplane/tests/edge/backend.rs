@@ -133,7 +133,7 @@ async fn answer(name: &str, request: Request<Incoming>) -> Result<Response<BoxBo
         }
         _ => full(said(name, request).await),
     };
-    response.headers_mut().insert("x-backend", HeaderValue::from_str(name).unwrap());
+    response.headers_mut().insert("x-backend", HeaderValue::try_from(name).unwrap());
     Ok(response)
 }
 

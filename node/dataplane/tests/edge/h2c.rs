@@ -119,7 +119,7 @@ async fn serve(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, t
     let te = parts.headers.get_all("te").iter().map(|te| te.to_str().unwrap()).collect::<Vec<_>>().join("|");
     let mut response = Response::new(());
     response.headers_mut().insert("content-type", HeaderValue::from_static("application/grpc"));
-    response.headers_mut().insert("x-te", HeaderValue::from_str(&te).unwrap());
+    response.headers_mut().insert("x-te", HeaderValue::try_from(te).unwrap());
     response.headers_mut().extend(parts.headers.get("content-type").map(|kind| (TYPE, kind.clone())));
     match parts.uri.path() {
         "/only" => {
@@ -137,7 +137,7 @@ async fn serve(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, t
             return;
         }
         "/meta" => {
-            let large = HeaderValue::from_str(&"m".repeat(8 * 1024)).unwrap();
+            let large = HeaderValue::try_from("m".repeat(8 * 1024)).unwrap();
             response.headers_mut().insert("x-large_one", large);
         }
         "/hints" => {
@@ -179,6 +179,6 @@ async fn serve(request: Request<RecvStream>, mut respond: SendResponse<Bytes>, t
     }
     let mut trailers = body.trailers().await.ok().flatten().unwrap_or_default();
     trailers.insert("grpc-status", HeaderValue::from_static("0"));
-    trailers.insert("x-large", HeaderValue::from_str(&"t".repeat(4 * 1024)).unwrap());
+    trailers.insert("x-large", HeaderValue::try_from("t".repeat(4 * 1024)).unwrap());
     stream.send_trailers(trailers).unwrap();
 }

@@ -2,6 +2,7 @@
 
 use http::HeaderName;
 use meshgate_core::filter::modifiable;
+use meshgate_core::header_value;
 use meshgate_core::snapshot::{
     Blocklist, Coding, CodingSettings, Compression, Forwarding, PortSettings, ResponseDefaults, ValuePatterns,
 };
@@ -102,11 +103,8 @@ pub(super) mod decode {
     }
 
     pub(in crate::resource) fn response_defaults(message: pb::ResponseDefaults) -> Decoded<ResponseDefaults> {
-        let hsts = message
-            .hsts
-            .map(|value| value.into_bytes().try_into())
-            .transpose()
-            .map_err(|_| "a header value is invalid")?;
+        let hsts =
+            message.hsts.map(|value| header_value::from_text(value).ok_or("a header value is invalid")).transpose()?;
         Ok(ResponseDefaults { hide: all(message.hide, header_name)?, hsts, set: headers(message.set)? })
     }
 

@@ -1,6 +1,7 @@
 //! The keys about headers and compression.
 
 use meshgate_core::filter::modifiable;
+use meshgate_core::header_value;
 use meshgate_core::object::ControllerSettings;
 use meshgate_core::snapshot::{Coding, CodingSettings, Compression, Filter, MAX_COMPRESSION_LEVEL, ResponseDefaults};
 
@@ -23,11 +24,7 @@ pub(super) fn read(reader: &mut Reader<'_>, settings: &mut ControllerSettings) {
         settings.traffic.filters.push(Filter::Compress(Compression { codings }));
     }
     let hide = hidden(reader).iter().filter_map(|name| modifiable(name)).collect();
-    let defaults = ResponseDefaults {
-        hide,
-        hsts: hsts(reader).and_then(|value| value.into_bytes().try_into().ok()),
-        set: Vec::new(),
-    };
+    let defaults = ResponseDefaults { hide, hsts: hsts(reader).and_then(header_value::from_text), set: Vec::new() };
     settings.traffic.filters.push(Filter::ResponseDefaults(Box::new(defaults)));
     settings.add_headers = reader.reference("add-headers");
     settings.proxy_set_headers = reader.reference("proxy-set-headers");

@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 use http::uri::Authority;
 use http::{HeaderName, HeaderValue};
 use meshgate_core::filter::modifiable;
+use meshgate_core::header_value;
 use meshgate_core::intent::BackendRef;
 use meshgate_core::object::ObjectKind;
 use serde_json::Value;
@@ -121,7 +122,7 @@ pub(super) fn header_value(field: &str, value: &str, check: &mut Checker) -> Opt
     // A block scalar ends with a line break.
     let value = value.trim();
     check.text(field, value, &pattern::HEADER_VALUE);
-    HeaderValue::from_bytes(value.as_bytes()).ok()
+    header_value::from_text(value)
 }
 
 /// Rejects an item that is among the `earlier` ones of its list.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use http::header::CONTENT_TYPE;
 use http::{HeaderName, HeaderValue};
+use meshgate_core::header_value;
 use meshgate_core::intent::BackendRef;
 use meshgate_core::snapshot::{CompressionSettings, DirectResponse, ErrorPage, Filter, HiddenErrors, PageContent};
 
@@ -54,7 +55,7 @@ fn content(at: &str, content_type: Option<&str>, body: &str, check: &mut Checker
         check.refuse(code::VALUE, &format!("{at}.body"), message);
     }
     check.optional(&format!("{at}.contentType"), content_type, &CONTENT_TYPE_VALUE);
-    HeaderValue::from_bytes(content_type.unwrap_or("text/plain; charset=utf-8").trim().as_bytes()).ok()
+    header_value::from_text(content_type.unwrap_or("text/plain; charset=utf-8").trim())
 }
 
 fn headers(at: &str, items: &[Header], check: &mut Checker) -> Vec<(HeaderName, HeaderValue)> {

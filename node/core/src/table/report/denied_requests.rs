@@ -4,10 +4,11 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName};
 
 use super::backend_paths::Placement;
 use super::unprotected::{Bypass, BypassKind};
+use crate::header_value;
 use crate::snapshot::{HeaderCondition, InspectedRequest, Key, PathRange, Readings, RequestMatch, TrafficRule};
 use crate::table::Table;
 use crate::table::policy_set::{Authorization, Target};
@@ -179,9 +180,7 @@ pub(super) fn path_texts(ranges: &[PathRange]) -> impl Iterator<Item = &str> {
 /// Headers for which all conditions hold.
 pub(super) fn headers_that_meet(conditions: &[HeaderCondition]) -> HeaderMap {
     let header = |it: &HeaderCondition| {
-        HeaderName::try_from(&it.name)
-            .ok()
-            .zip(HeaderValue::from_bytes(it.value.as_deref().unwrap_or_default().as_bytes()).ok())
+        HeaderName::try_from(&it.name).ok().zip(header_value::from_text(it.value.as_deref().unwrap_or_default()))
     };
     conditions.iter().filter_map(header).collect()
 }

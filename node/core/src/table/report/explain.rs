@@ -13,6 +13,7 @@ use super::forecast::{Forecast, Reply, RoutedRequest, summary};
 use super::lines::line;
 use super::targets::DetailedExplanation;
 use crate::evaluate::Plan;
+use crate::header_value;
 use crate::local_reply::{CLIENT_DENIED, LocalReply};
 use crate::sanitize::{self, Canonical, Cidr, Connection, Refused};
 use crate::snapshot::{HostPattern, Key, Kind, Protocol};
@@ -149,7 +150,7 @@ impl<'a> Sent<'a> {
         // Any other scheme stays in the target, so that sanitizing rejects it.
         parts.version = Version::HTTP_2;
         if let Some(authority) = url.authority().filter(|_| tls || url.scheme() == Some(&Scheme::HTTP))
-            && let Ok(host) = HeaderValue::from_str(authority.as_str())
+            && let Some(host) = header_value::from_text(authority.as_str())
             && let Ok(target) =
                 Uri::try_from(url.query().map_or(url.path().to_owned(), |it| format!("{}?{it}", url.path())))
         {

@@ -11,6 +11,7 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 use crate::admission::rule_reply;
 use crate::evaluate::Plan;
 use crate::filter::{modify_headers, modify_request_headers};
+use crate::header_value;
 use crate::local_reply::LocalReply;
 use crate::snapshot::rules::HeaderAction;
 use crate::snapshot::{Filter, HeaderModifier, ResponseDefaults};
@@ -40,8 +41,8 @@ impl Message {
     fn touch(&mut self, name: &str) {
         let Ok(name) = HeaderName::try_from(name) else { return };
         if !self.touched.contains(&name) {
-            let placeholder = HeaderValue::try_from(placeholder(self.origin, name.as_str()).into_bytes());
-            self.headers.extend(placeholder.ok().map(|value| (name.clone(), value)));
+            let placeholder = header_value::from_text(placeholder(self.origin, name.as_str()));
+            self.headers.extend(placeholder.map(|value| (name.clone(), value)));
             self.touched.push(name);
         }
     }
@@ -149,7 +150,7 @@ impl<'a> HeaderTrace<'a> {
 
     fn expand(&self, template: &Template) -> Option<HeaderValue> {
         let value = match template.as_literal() {
-            Some(text) => HeaderValue::try_from(as_text(text).into_bytes()).ok(),
+            Some(text) => header_value::from_text(as_text(text)),
             None => template.header_value(&self.symbolic()),
         };
         value.filter(|value| !value.is_empty())

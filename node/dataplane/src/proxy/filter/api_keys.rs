@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use http::HeaderValue;
+use meshgate_core::header_value;
 use meshgate_core::snapshot::ApiKeys;
 
 use super::request::{FilteredRequest, Routed};
@@ -16,7 +16,7 @@ pub(super) fn verify(filter: &Arc<ApiKeys>, key: &[u8], request: &mut FilteredRe
     let digest = KeyDigest::of(key);
     let client = clients.ok_or(local_reply::RULE_BROKEN)?.find(digest).cloned();
     let client = client.ok_or_else(|| local_reply::API_KEY_INVALID.for_api_key())?;
-    let name = HeaderValue::from_bytes(client.as_bytes()).map_err(|_| local_reply::RULE_BROKEN)?;
+    let name = header_value::from_text(&*client).ok_or(local_reply::RULE_BROKEN)?;
     request.parts.headers.insert(filter.client_header.clone(), name);
     request.identity.api_client = Some(client);
     request.identity.credentials.push(VerifiedCredential::ApiKey(digest));

@@ -2,6 +2,7 @@
 
 use http::header::AUTHORIZATION;
 use http::{HeaderName, HeaderValue};
+use meshgate_core::header_value;
 use meshgate_core::snapshot::BasicAuth;
 
 use super::request::{FilteredRequest, Routed};
@@ -24,7 +25,7 @@ pub(super) async fn require(
             .headers
             .get(AUTHORIZATION)
             .and_then(credentials)
-            .and_then(|(user, _)| user.into_bytes().try_into().ok());
+            .and_then(|(user, _)| header_value::from_text(user));
         let (name, user): (HeaderName, HeaderValue) = name.try_into().ok().zip(user).ok_or(local_reply::RULE_BROKEN)?;
         request.parts.headers.insert(name, user);
     }

@@ -13,7 +13,8 @@ mod site;
 
 use std::sync::Arc;
 
-use http::{HeaderName, HeaderValue, header, request};
+use http::{HeaderName, header, request};
+use meshgate_core::header_value;
 use meshgate_core::sanitize::Canonical;
 use meshgate_core::snapshot::{Filter, Oidc, RateLimitKey};
 
@@ -108,7 +109,7 @@ fn admit(site: &Site, session: Session, request: &mut FilteredRequest<'_>) -> Re
     for (name, token) in access_token.into_iter().chain(id_token) {
         let name = HeaderName::try_from(name).map_err(|_| local_reply::RULE_BROKEN)?;
         let text = if name == header::AUTHORIZATION { format!("Bearer {token}") } else { token };
-        let mut value = HeaderValue::try_from(text.into_bytes()).map_err(|_| local_reply::LOGIN_TOKEN_INVALID)?;
+        let mut value = header_value::from_text(text).ok_or(local_reply::LOGIN_TOKEN_INVALID)?;
         value.set_sensitive(true);
         request.parts.headers.insert(name, value);
     }

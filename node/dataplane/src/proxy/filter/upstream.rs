@@ -2,6 +2,7 @@
 
 use http::{HeaderMap, HeaderValue, header};
 use meshgate_core::balance::Strategy;
+use meshgate_core::header_value;
 use meshgate_core::snapshot::{Balancing, ErrorBackend, Failover, Key};
 use meshgate_core::table::Matched;
 
@@ -64,14 +65,13 @@ fn strategy(how: &Balancing, request: &FilteredRequest<'_>) -> Option<Strategy> 
 
 /// Sets the headers from which an error backend builds its page, in place of any that the client sent.
 pub(crate) fn describe_error(code: u16, backend: &ErrorBackend, route: &Key, headers: &mut HeaderMap) {
-    let text = |text: &str| HeaderValue::from_bytes(text.as_bytes()).ok();
     let values = [
         ("x-code", Some(HeaderValue::from(code))),
         ("x-format", headers.get(header::ACCEPT).cloned()),
-        ("x-namespace", text(&route.namespace)),
-        ("x-ingress-name", text(&route.name)),
-        ("x-service-name", text(&backend.service_name)),
-        ("x-service-port", text(&backend.service_port)),
+        ("x-namespace", header_value::from_text(&*route.namespace)),
+        ("x-ingress-name", header_value::from_text(&*route.name)),
+        ("x-service-name", header_value::from_text(&*backend.service_name)),
+        ("x-service-port", header_value::from_text(&*backend.service_port)),
     ];
     for (name, value) in values {
         match value {

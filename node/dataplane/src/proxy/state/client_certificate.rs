@@ -5,6 +5,7 @@ use std::sync::Arc;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use http::{HeaderMap, HeaderName, HeaderValue};
+use meshgate_core::header_value;
 use meshgate_core::resource::Resource;
 use meshgate_core::route_regex::{RegexCache, RegexContext};
 use meshgate_core::sanitize::path::escaped;
@@ -99,7 +100,7 @@ impl PresentedChain {
         };
         let certificate = if rules.forward { escaped_pem(leaf) } else { String::new() };
         let headers = [outcome.to_owned(), subject, issuer, certificate]
-            .map(|text| HeaderValue::try_from(text.into_bytes()).ok().filter(|value| !value.is_empty()));
+            .map(|text| header_value::from_text(text).filter(|value| !value.is_empty()));
         let verdict = Arc::new(Verdict { check: check.clone(), result, is_subject_allowed, headers });
         *last = Some((Arc::clone(bundle), Arc::clone(&verdict)));
         Some(verdict)
@@ -158,8 +159,7 @@ impl ForwardedCertificate {
     pub fn set(&mut self, leaf: &[u8], intermediates: &[Vec<u8>]) {
         let item = |der: &[u8]| format!(":{}:", BASE64.encode(der));
         let chain = intermediates.iter().map(|der| item(der)).collect::<Vec<_>>().join(", ");
-        self.values = [item(leaf), chain]
-            .map(|text| HeaderValue::try_from(text.into_bytes()).ok().filter(|value| !value.is_empty()));
+        self.values = [item(leaf), chain].map(|text| header_value::from_text(text).filter(|value| !value.is_empty()));
     }
 
     /// Sets the headers of a request, and removes those that the client sent.

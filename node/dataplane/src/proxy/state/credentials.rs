@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn credentials_are_read_as_they_are_written() {
-        let read = |text: &str| credentials(&HeaderValue::from_str(text).unwrap());
+        let read = |text: &str| credentials(&HeaderValue::try_from(text).unwrap());
         let encoded = |text: &str| format!("basic {}", STANDARD.encode(text));
         assert_eq!(read(&encoded("ann:a:b")), Some(("ann".into(), b"a:b".into())));
         assert_eq!(read(&encoded("ann:")), Some(("ann".into(), Vec::new())));
@@ -292,7 +292,7 @@ mod tests {
         };
         let (first, second) = (users("ann:{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g="), users("bob:{SHA}x"));
         let cache = CredentialCache::default();
-        let value = HeaderValue::from_str(&format!("Basic {}", STANDARD.encode("ann:password"))).unwrap();
+        let value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode("ann:password"))).unwrap();
         let headers: HeaderMap = [(header::AUTHORIZATION, value)].into_iter().collect();
         for _ in 0..2 {
             assert_eq!(is_valid(&cache, &first, &headers).await, Some(true));
@@ -310,7 +310,7 @@ mod tests {
         let sealed = Seal::new(PASSWORDS, b"key").unwrap().seal("", file.into()).unwrap();
         let users = Users::open(&sealed, b"key").unwrap();
         let asks = |name: &str| -> HeaderMap {
-            let value = HeaderValue::from_str(&format!("Basic {}", STANDARD.encode(format!("{name}:secret")))).unwrap();
+            let value = HeaderValue::try_from(format!("Basic {}", STANDARD.encode(format!("{name}:secret")))).unwrap();
             [(header::AUTHORIZATION, value)].into_iter().collect()
         };
         for busy in [false, true] {

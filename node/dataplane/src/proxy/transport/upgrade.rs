@@ -9,6 +9,7 @@ use base64::engine::general_purpose::STANDARD;
 use h2::ext::Protocol;
 use http::header::{CONNECTION, SEC_WEBSOCKET_ACCEPT, SEC_WEBSOCKET_KEY, SEC_WEBSOCKET_VERSION, UPGRADE};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, request, response};
+use meshgate_core::header_value;
 use meshgate_core::sanitize::Canonical;
 use meshgate_http::relay::Upgraded;
 
@@ -32,7 +33,7 @@ pub(crate) fn prepare_request(canonical: &Canonical, parts: &mut request::Parts,
     }
     let protocol = if extended_connect { Some(WEBSOCKET) } else { canonical.upgrade.as_deref() };
     let Some(protocol) = protocol.filter(|protocol| can_upgrade && is_valid_request(protocol, parts)) else { return };
-    if let Ok(protocol) = HeaderValue::from_bytes(protocol.as_bytes()) {
+    if let Some(protocol) = header_value::from_text(protocol) {
         parts.headers.insert(UPGRADE, protocol);
         parts.headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
     }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, StatusCode, header, request};
 use http_body_util::Full;
+use meshgate_core::header_value;
 use meshgate_core::snapshot::{BackendTarget, Key, SecretValue, Tracing};
 use meshgate_core::table::Table;
 use meshgate_http::replay::Replay;
@@ -139,7 +140,7 @@ fn open_headers(context: &ProxyContext, table: &Table, sealed: &SecretValue) -> 
     let lines = decrypt(table, context.keys.as_deref(), sealed)?;
     let parse = |line: &str| {
         let (name, value) = line.split_once(':')?;
-        let mut value = HeaderValue::try_from(value.as_bytes()).ok()?;
+        let mut value = header_value::from_text(value)?;
         value.set_sensitive(true);
         Some((HeaderName::try_from(name).ok()?, value))
     };

@@ -4,7 +4,8 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, StatusCode, request};
+use http::{HeaderMap, StatusCode, request};
+use meshgate_core::header_value;
 use meshgate_core::snapshot::ExternalAuth;
 
 use super::verdict::Verdict;
@@ -57,7 +58,7 @@ fn check_request(auth: &ExternalAuth, request: &FilteredRequest<'_>) -> Option<r
     ];
     let is_set = |name: &str| auth.options.set_headers.iter().any(|(own, _)| own.eq_ignore_ascii_case(name));
     for (name, value) in described.into_iter().filter(|(name, _)| !is_set(name)) {
-        head.headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).ok()?);
+        head.headers.insert(name, header_value::from_text(value)?);
     }
     Some(head)
 }

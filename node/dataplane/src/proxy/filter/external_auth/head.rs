@@ -1,8 +1,9 @@
 //! Builds the head of the request to an authentication service.
 
-use http::{HeaderName, HeaderValue, Method, Request, Uri, header, request};
+use http::{HeaderName, Method, Request, Uri, header, request};
 use meshgate_core::filter::remove_lookalikes;
 use meshgate_core::header_name::is_read_alike;
+use meshgate_core::header_value;
 use meshgate_core::sanitize::path::normalise;
 use meshgate_core::snapshot::{ExternalAuth, Kind};
 use meshgate_core::template::{Template, Variable, Variables};
@@ -38,7 +39,7 @@ pub(super) fn build(auth: &ExternalAuth, request: &FilteredRequest<'_>) -> Optio
     let [scheme, host, client] = [Variable::Scheme, Variable::Authority, Variable::Client]
         .map(|variable| String::from_utf8_lossy(&variables.value(&variable)).into_owned());
     let mut set = |name, value: &str| -> Option<()> {
-        headers.insert(HeaderName::from_static(name), HeaderValue::from_bytes(value.as_bytes()).ok()?);
+        headers.insert(HeaderName::from_static(name), header_value::from_text(value)?);
         Some(())
     };
     set("host", if auth.host.is_empty() { &host } else { &auth.host })?;

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use http::header::{AUTHORIZATION, CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, SET_COOKIE};
-use http::{HeaderMap, HeaderValue, Request, StatusCode, request};
+use http::{HeaderMap, Request, StatusCode, request};
+use meshgate_core::header_value;
 use meshgate_core::snapshot::{ExternalAuth, StandardAuth};
 
 use super::verdict::{Admission, Verdict, is_listed};
@@ -53,7 +54,7 @@ pub(super) fn check_request(
         ("x-forwarded-for", &connection.client_address(sent).to_string()),
     ];
     for (name, value) in described {
-        headers.insert(name, HeaderValue::from_bytes(value.as_bytes()).ok()?);
+        headers.insert(name, header_value::from_text(value)?);
     }
     Some((head, body))
 }

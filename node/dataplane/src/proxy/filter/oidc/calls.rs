@@ -8,6 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use http::{HeaderValue, Request, StatusCode, Uri, header, request};
 use http_body_util::Full;
+use meshgate_core::header_value;
 use meshgate_core::snapshot::{BackendTarget, BackendTls};
 use meshgate_http::replay::Replay;
 use serde_json::Value;
@@ -58,13 +59,9 @@ pub(super) async fn post(site: &Site, url: &str, secret_in_body: bool, fields: &
 
 /// Gets a document with an access token.
 pub(super) async fn get(site: &Site, url: &str, access_token: &str) -> Received {
-    call(
-        site,
-        url,
-        Request::builder().header(header::AUTHORIZATION, format!("Bearer {access_token}").into_bytes()),
-        String::new(),
-    )
-    .await
+    let bearer =
+        header_value::from_text(format!("Bearer {access_token}")).ok_or("the access token has a control character")?;
+    call(site, url, Request::builder().header(header::AUTHORIZATION, bearer), String::new()).await
 }
 
 async fn call(site: &Site, url: &str, request: request::Builder, body: String) -> Received {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use http::{HeaderValue, request};
 use meshgate_core::credential::{SESSION_COOKIE, STATE_COOKIE, cookies};
+use meshgate_core::header_value;
 
 use super::site::{Session, Site, random_text, tag};
 
@@ -76,7 +77,7 @@ impl<'s> CookieGroup<'s> {
         let (prefix, secure) = (&self.prefix, if self.is_secure { "; Secure" } else { "" });
         let text =
             format!("{prefix}{suffix}={value}; Path=/; Max-Age={seconds}; HttpOnly; SameSite=Lax{domain}{secure}");
-        HeaderValue::try_from(text.into_bytes()).ok()
+        header_value::from_text(text)
     }
 }
 
