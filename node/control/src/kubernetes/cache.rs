@@ -52,6 +52,8 @@ pub(super) struct CacheState {
     /// The namespaces that all batches so far have left out.
     unread: BTreeSet<Arc<str>>,
     entries: HashMap<ObjectRef, CachedObject>,
+    /// The number of entries of each kind.
+    counts: HashMap<ObjectKind, usize>,
     /// Boxed, because on a standby this holds every object, and the nodes of a map are often half empty.
     changes: BTreeMap<ObjectRef, Option<Box<Object>>>,
     keys: BTreeMap<ObjectRef, Option<PrivateKey>>,
@@ -105,6 +107,7 @@ impl Cache {
             denied: BTreeMap::new(),
             unread: BTreeSet::new(),
             entries: HashMap::new(),
+            counts: HashMap::new(),
             changes: BTreeMap::new(),
             keys: BTreeMap::new(),
             findings: BTreeMap::new(),
@@ -325,6 +328,7 @@ impl CacheState {
         self.denied.clear();
         self.unread.clear();
         self.entries = HashMap::new();
+        self.counts.clear();
         self.changes.clear();
         self.keys.clear();
         self.findings.clear();
@@ -412,7 +416,9 @@ impl CacheState {
             note_change(&mut self.refusals, self.taken, object, refusal);
         }
         let entry = CachedObject { version: version.into(), digest, handed_out, has_key, refused };
-        self.entries.insert(object.clone(), entry);
+        if self.entries.insert(object.clone(), entry).is_none() {
+            *self.counts.entry(object.kind).or_default() += 1;
+        }
     }
 
     /// Whether the object's latest version was rejected.
@@ -442,6 +448,7 @@ impl CacheState {
         self.note(object, Vec::new());
         self.refused.remove(object);
         let Some(entry) = self.entries.remove(object) else { return };
+        self.counts.entry(object.kind).and_modify(|count| *count -= 1);
         self.moves += 1;
         self.references.refer(object, None);
         self.meshing.remove(object);

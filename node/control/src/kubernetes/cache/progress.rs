@@ -57,7 +57,15 @@ impl CacheState {
             self.denied.remove(&part);
             self.progress.insert(part, Progress { round, ..Progress::default() });
         }
-        self.entries.keys().filter(|object| collection.contains(object) && !listed.contains(*object)).cloned().collect()
+        self.objects_of(collection).filter(|object| !listed.contains(*object)).cloned().collect()
+    }
+
+    /// The cached objects of a collection. A kind without objects costs no scan, because a kind that is not installed or
+    /// not permitted is asked for every few seconds.
+    fn objects_of(&self, collection: &Collection) -> impl Iterator<Item = &ObjectRef> {
+        let count = self.counts.get(&collection.kind).copied().unwrap_or_default();
+        let of_kind = self.entries.keys().filter(|object| object.kind == collection.kind).take(count);
+        of_kind.filter(|object| collection.contains(object))
     }
 
     /// Records that the cache is up to date for a watched collection in `round`, without a relist.
@@ -92,7 +100,7 @@ impl CacheState {
 
     /// How many objects of a collection are known.
     pub(in crate::kubernetes) fn count(&self, collection: &Collection) -> usize {
-        self.entries.keys().filter(|object| collection.contains(object)).count()
+        self.objects_of(collection).count()
     }
 
     /// Whether the watch has delivered everything in a list taken at version `at`. Watches are ordered, so it has if it
