@@ -13,7 +13,7 @@ use meshgate_proto::replication as pb;
 use meshgate_wire::head_id_to_proto;
 use pb::sync_request::Message;
 use prost::Message as _;
-use tokio::sync::{Notify, mpsc};
+use tokio::sync::{Notify, SemaphorePermit, mpsc};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval, sleep, timeout, timeout_at};
 use tonic::Status;
 
@@ -105,6 +105,7 @@ impl SyncSession {
         let mut is_current = false;
         // Other followers can use the compressed snapshot for as long as a session keeps it.
         let mut kept: Option<Arc<Compressed>> = None;
+        let mut awaited_turn: Option<SemaphorePermit<'_>> = None;
         loop {
             kept.take_if(|snapshot| snapshot.is_old());
             let now = applied.borrow_and_update().clone();
@@ -115,8 +116,17 @@ impl SyncSession {
             }
             let delta =
                 now.filter(|_| next == Serve::Delta).and_then(|now| self.delta(serving.sent(), &now, is_current));
-            if let Some(delta) = delta
-                && let Some(sent) = self.send_delta(delta, serving.sent(), &mut tick).await?
+            let delta = delta.filter(|delta| delta.bytes <= self.max_delta_bytes());
+            let permits = delta.as_ref().map_or(0, |delta| permits_for(delta));
+            let turn = awaited_turn.take().filter(|turn| turn.num_permits() >= permits as usize && permits > 0);
+            if permits > 0 && turn.is_none() {
+                // The delta is chosen again after the wait. An outdated one would leave the follower as far behind as it
+                // has waited, so that it needs another large delta, and the queue would never end.
+                drop(delta);
+                let waiting = self.with_keep_alive(&mut tick, self.shared.large_deltas.acquire_many(permits));
+                awaited_turn = Some(waiting.await?.map_err(|_| FollowerGone)?);
+            } else if let Some(delta) = delta
+                && let Some(sent) = self.send_delta(delta, serving.sent(), turn, &mut tick).await?
             {
                 serving.has(sent);
                 tick.reset();
@@ -151,32 +161,28 @@ impl SyncSession {
         if self.can_unpack { MAX_DELTA_BYTES } else { MAX_PLAIN_BYTES }
     }
 
-    /// Returns the version that was sent, or `None` if the delta is too large for the follower.
+    /// Returns the version that was sent, or `None` if the delta is too large for the follower. A large one has a `turn`.
     async fn send_delta(
         &self,
         delta: Arc<Delta>,
         held: SnapshotId,
+        turn: Option<SemaphorePermit<'_>>,
         tick: &mut Interval,
     ) -> Result<Option<SnapshotId>, FollowerGone> {
         let (head, bytes, can_unpack) = (delta.commit.head.id(), delta.bytes, self.can_unpack);
-        if bytes > self.max_delta_bytes() {
-            return Ok(None);
-        }
-        let (mut frames, turn) = if bytes < LARGE_DELTA {
-            (delta_frames(&delta, held, can_unpack), None)
+        let mut frames = if turn.is_none() {
+            delta_frames(&delta, held, can_unpack)
         } else {
-            let permits = u32::try_from(bytes.div_ceil(MAX_PLAIN_BYTES)).unwrap_or(u32::MAX);
-            let turn = self.with_keep_alive(tick, self.shared.large_deltas.acquire_many(permits)).await?;
             let encoding = tokio::task::spawn_blocking(move || delta_frames(&delta, held, can_unpack));
-            (self.with_keep_alive(tick, encoding).await?.map_err(|_| FollowerGone)?, Some(turn))
+            self.with_keep_alive(tick, encoding).await?.map_err(|_| FollowerGone)?
         };
         if frames.is_empty() {
             return Ok(None);
         }
         if turn.is_some() {
-            // Hold the permits until the delta has left. The queue holds one frame, so the second keep-alive is accepted
-            // only when the connection has capacity again.
-            frames.extend([(); 2].map(|()| frames::announce(head).into()));
+            // Hold the permits until the delta has left. hyper and the queue each hold one frame, so the third keep-alive
+            // is accepted only when the connection has capacity again.
+            frames.extend([(); 3].map(|()| frames::announce(head).into()));
         }
         // One deadline for all frames, so that a slow follower cannot hold the permits.
         let deadline = Instant::now() + STALL.max(transfer::time_limit(bytes as u64));
@@ -259,6 +265,12 @@ impl SyncSession {
             _ => Err(FollowerGone),
         }
     }
+}
+
+/// How many of the permits for large deltas it takes to send this one.
+fn permits_for(delta: &Delta) -> u32 {
+    let parts = if delta.bytes < LARGE_DELTA { 0 } else { delta.bytes.div_ceil(MAX_PLAIN_BYTES) };
+    u32::try_from(parts).unwrap_or(u32::MAX)
 }
 
 /// The frames of a delta. There are none if it is too large for the follower.

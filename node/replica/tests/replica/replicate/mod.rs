@@ -203,6 +203,38 @@ async fn followers_at_different_versions_each_catch_up_with_one_large_delta() {
     leader.shows("meshgate_config_sent_total{kind=\"delta\"} 3").await;
 }
 
+/// With the delta that it first asked for, it would be as far behind again, and the queue would never end.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_follower_that_has_waited_for_a_large_delta_gets_the_newest_version() {
+    let dir = tempdir().unwrap();
+    let leader = Peer::start("a", dir.path()).await;
+    let mut history = Leader::new(1);
+    for count in [8, 3] {
+        let changes = (0..count).map(|number| put(&format!("s{number}"), 1_000_000)).collect();
+        leader.handles.commits.send(history.commit(changes)).await.unwrap();
+    }
+    leader.reaches(history.id).await;
+    let held = SnapshotId { rev: 1, ..history.id };
+    let mut not_reading = Vec::new();
+    for number in 0..24 {
+        not_reading.push(follow_by_hand(&format!("f{number}"), &leader, held).await);
+    }
+    let mut waiting = follow_by_hand("waiting", &leader, held).await;
+    let mut next = async || tokio::time::timeout(WAIT, waiting.message()).await.unwrap().unwrap().unwrap().message;
+    assert!(matches!(next().await, Some(pb::sync_response::Message::Announce(_))));
+    leader.handles.commits.send(history.commit(vec![put("later", 10)])).await.unwrap();
+    leader.reaches(history.id).await;
+    for mut follower in not_reading {
+        tokio::spawn(async move { while let Ok(Some(_)) = follower.message().await {} });
+    }
+    let delta = loop {
+        if let Some(pb::sync_response::Message::Delta(delta)) = next().await {
+            break meshgate_wire::Commit::from_proto(delta).unwrap();
+        }
+    };
+    assert_eq!((delta.base, delta.head.id()), (held, history.id));
+}
+
 /// The delta of 6 MB that is merged for the first follower would serve the second too, but exceeds its limit of 4 MiB.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_released_follower_gets_its_own_delta_if_the_shared_one_is_too_large() {
