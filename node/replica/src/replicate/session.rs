@@ -112,6 +112,7 @@ impl SyncSession {
             let next = now.as_ref().map_or(Serve::Nothing, |now| serving.next(now.id()));
             // After a failover, all followers need a large delta at once. Their relays send it if they can.
             if let Some(redirect) = link.placement.place(&link.follower, Some(serving.sent())) {
+                drop(awaited_turn);
                 return self.redirect(redirect).await;
             }
             let delta =
