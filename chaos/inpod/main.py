@@ -22,8 +22,8 @@ PROGRAMS = {**dict.fromkeys(("unshare", "nsenter", "setpriv", "prlimit"), "util-
 # The modules of `checks`, in the order in which they run.
 TOPICS = ("enrollment", "starting", "applications", "handshakes", "interfaces", "datagrams", "last_datagrams", "policies",
           "cluster_policies", "tap", "plaintext", "suggestions", "deny", "implicit_routes", "destinations", "endings", "pooling",
-          "outages", "migration", "drain_crashes", "routed_outages", "limits", "shares", "kills", "versions", "implicit_heads",
-          "implicit_messages", "memory", "soak")
+          "outages", "migration", "drain_crashes", "routed_outages", "limits", "shares", "kills", "versions", "egress_rules",
+          "egress_guards", "egress_restarts", "implicit_heads", "implicit_messages", "memory", "soak")
 
 
 def arguments() -> argparse.Namespace:
