@@ -61,7 +61,7 @@ pub enum Verb {
     Peers(crate::listing::Watch),
     /// List the pods of the ambient mesh, whether they are captured, and how much they encrypt
     Mesh(crate::mesh::Args),
-    /// Suggest AuthorizationPolicies from observed traffic
+    /// Suggest AuthorizationPolicies or EgressPolicies from observed traffic
     Policy(crate::policy::Args),
     /// Verify the leader's signature and check that all peers serve the same configuration
     Verify,

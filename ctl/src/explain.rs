@@ -1,8 +1,9 @@
 //! `meshctl explain`: shows the status that a request would get, which route would serve it, why the others would
-//! not, and which policies apply.
+//! not, and which policies apply. For a server outside the cluster, it shows the verdict of EgressPolicies.
 
 mod causes;
 mod code;
+mod egress;
 
 use std::net::IpAddr;
 use std::path::PathBuf;
@@ -24,6 +25,7 @@ use crate::{analyze, explain_backend, human, kinds};
 
 /// Flags of `meshctl explain`.
 #[derive(clap::Args)]
+#[command(after_help = egress::HELP, group = clap::ArgGroup::new("client").args(["source", "service_account"]))]
 pub struct Args {
     /// Request URL, such as `https://shop.example/cart?x=1`; the scheme defaults to http. Or a finding code, such as MG0375
     #[arg(value_name = "URL|CODE", required_unless_present = "backend")]
@@ -47,6 +49,19 @@ pub struct Args {
     /// Consider only this Gateway, as KIND/NAMESPACE/NAME, NAMESPACE/NAME or NAME
     #[arg(long, default_value = "", hide_default_value = true, value_parser = kinds::parent_filter)]
     gateway: String,
+    /// Check the URL or HOST:PORT only against the client's EgressPolicies, as a server outside the cluster
+    #[arg(long, requires = "client", conflicts_with = "gateway")]
+    egress: bool,
+    /// The labels of the client's pod, by which EgressPolicies select it; implies --egress
+    #[arg(
+        short = 'l',
+        long,
+        value_name = "NAME=VALUE,...",
+        value_delimiter = ',',
+        requires = "client",
+        conflicts_with = "gateway"
+    )]
+    labels: Vec<String>,
     /// Use manifests offline: a file, a folder at any depth, or - for standard input; may be repeated
     #[arg(short = 'f', long = "file", value_name = "PATH")]
     file: Vec<PathBuf>,
@@ -76,32 +91,55 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     if let Some(service) = args.backend {
         return explain_backend::run(mesh, screen, service, manifests).await;
     }
-    let source = args.source.map(|address| address.to_string()).unwrap_or_default();
-    let service_account = args.service_account.unwrap_or_default();
     let url = args.url.unwrap_or_default();
-    let url = if url.contains("://") { url } else { format!("http://{url}") };
     let request = ExplainRequest {
         method: args.method,
-        url,
+        url: if url.contains("://") { url } else { format!("http://{url}") },
         headers: args.headers,
         gateway: args.gateway,
-        source,
-        service_account,
+        source: args.source.map(|address| address.to_string()).unwrap_or_default(),
+        service_account: args.service_account.unwrap_or_default(),
     };
-    let explanation = match &manifests {
-        Some(manifests) => admin_messages::explain_url(&manifests.table, &Sender::default(), &[], &request)
+    let outcome = if args.egress || !args.labels.is_empty() || egress::is_not_http(&request) {
+        egress::Answer::ask(mesh, manifests.as_ref(), &request, args.labels).await?.print(screen)?
+    } else {
+        explain_request(mesh, screen, &request, manifests.as_ref()).await?
+    };
+    Ok(if manifests.is_some_and(|manifests| !manifests.unread.is_empty()) { Outcome::Finding } else { outcome })
+}
+
+/// Explains an HTTP request by the routes that it meets or, if it has none and the client has any, by EgressPolicies.
+async fn explain_request(
+    mesh: &Mesh,
+    screen: &Screen,
+    request: &ExplainRequest,
+    manifests: Option<&Manifests>,
+) -> Result<Outcome, Failure> {
+    let explanation = match manifests {
+        Some(manifests) => admin_messages::explain_url(&manifests.table, &Sender::default(), &[], request)
             .map(Explanation::from)
             .map_err(|error| Failure::Usage(format!("invalid request: {error}")))?,
-        None => ask_peer(mesh, &request).await?,
+        None => ask_peer(mesh, request).await?,
     };
     if explanation.client.is_none() && !(request.source.is_empty() && request.service_account.is_empty()) {
         let message = "the peer is too old for --source and --service-account; upgrade it, or use -f";
         return Err(Failure::Usage(message.to_owned()));
     }
+    let outside = egress::Answer::if_outside(mesh, manifests, request).await?;
+    let names_host =
+        |told: &Explained| told.gateway_kind == "Service" || told.tried.iter().any(|it| it.route.host != "*");
+    let is_served = explanation.explained.iter().any(names_host);
+    if let Some(answer) = outside.as_ref().filter(|answer| answer.has_policies() && !is_served) {
+        let outcome = answer.print(screen)?;
+        if explanation.explained.iter().any(|told| taken(told).is_some()) {
+            note("If the host leads to a Gateway's route for all hosts, name the Gateway with --gateway.");
+        }
+        return Ok(outcome);
+    }
     // The answer waits for the leader only if it needs the findings.
     let needs_cause = manifests.is_none() && explanation.explained.is_empty();
     let caveats = if needs_cause { Some(LiveCaveats::fetch(mesh).await) } else { None };
-    print(screen, &request, &explanation, &caveats.as_ref().map(LiveCaveats::unserved).unwrap_or_default())?;
+    print(screen, request, &explanation, &caveats.as_ref().map(LiveCaveats::unserved).unwrap_or_default())?;
     let leading = explanation.explained.first();
     let has_own_route = leading.and_then(taken).is_some_and(|tried| tried.route.host != "*");
     let print_causes = |findings: &[Finding]| {
@@ -109,7 +147,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
             causes::print(&causes::among(findings, &request.url));
         }
     };
-    if let Some(manifests) = &manifests {
+    if let Some(manifests) = manifests {
         print_causes(&manifests.findings);
     } else {
         let caveats = match caveats {
@@ -119,8 +157,8 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         caveats.print();
         print_causes(caveats.findings());
     }
-    let is_incomplete = manifests.is_some_and(|manifests| !manifests.unread.is_empty());
-    Ok(Outcome::finding_if(is_incomplete || !leading.is_some_and(Explained::succeeds)))
+    outside.inspect(egress::Answer::mention);
+    Ok(Outcome::finding_if(!leading.is_some_and(Explained::succeeds)))
 }
 
 /// Falls back to `Admin.Explain` for a peer without `ExplainUrl`, and says what is then missing.
@@ -163,8 +201,7 @@ fn print(
         Format::Table | Format::Wide | Format::Markdown => {}
     }
     if let Some(client) = &explanation.client {
-        let client = client.replace(", pod ", ", pod/").replace(", service account ", ", serviceaccount/");
-        screen.lines(&[vec![plain(format!("Client: {client}"))]])?;
+        screen.lines(&[client_line(client)])?;
     }
     if let (Some(status), Some(reason)) = (explanation.refused, &explanation.reason) {
         return screen.lines(&[vec![plain(asked), Cell::new(format!("is rejected: {status} {reason}"), Tint::Bad)]]);
@@ -186,6 +223,11 @@ fn print(
         screen.lines(&Vec::from_iter(others.iter().map(headline)))?;
     }
     Ok(())
+}
+
+fn client_line(client: &str) -> Vec<Cell> {
+    let client = client.replace(", pod ", ", pod/").replace(", service account ", ", serviceaccount/");
+    vec![plain(format!("Client: {client}"))]
 }
 
 fn print_in_full(screen: &Screen, told: &Explained) -> Result<(), Failure> {

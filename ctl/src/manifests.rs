@@ -8,8 +8,8 @@ use meshgate_api::manifests::{Offline, Summary};
 use meshgate_core::compile::{Allocations, Compiler, Settings};
 use meshgate_core::intent::IngressClass;
 use meshgate_core::object::{Meta, Object, ObjectChange, ObjectKind, ObjectRef, Spec};
-use meshgate_core::resource::ResourceChange;
-use meshgate_core::snapshot::SnapshotId;
+use meshgate_core::resource::{Resource, ResourceChange};
+use meshgate_core::snapshot::{Key, Kind, SnapshotId};
 use meshgate_core::table::Table;
 
 use crate::failure::Failure;
@@ -59,9 +59,11 @@ impl Manifests {
             objects.extend((!is_there).then_some(theirs).into_iter().chain([ours]));
         }
         let mut compiler = Compiler::new(settings, Allocations::new());
+        let egress_policies = egress_policies(objects.iter().filter_map(|(_, object)| object.as_ref()));
         let compilation = compiler.compile(objects, Vec::new());
         let mut compiled: Vec<_> = compilation.findings.into_iter().flat_map(|(_, found)| found).collect();
         let (table, _) = Table::default().apply(SnapshotId::default(), &resources(&compiler));
+        let (table, _) = table.apply(SnapshotId::default(), &egress_policies);
         compiled.extend(table.analyze());
         read.locate(&mut compiled);
         let findings = compiled.iter().chain(&read.findings).map(Finding::from).collect();
@@ -76,6 +78,17 @@ pub fn resources(compiler: &Compiler) -> Vec<ResourceChange> {
         .iter()
         .map(|(key, resource)| (key.clone(), Some(Arc::new(resource.clone()))))
         .collect()
+}
+
+/// The declared EgressPolicies, as changes to a table. The compiler publishes them only if a namespace is enrolled, but an
+/// application's files seldom have their Namespace.
+pub fn egress_policies<'o>(objects: impl Iterator<Item = &'o Object>) -> Vec<ResourceChange> {
+    let change = |object: &Object| {
+        let Spec::EgressPolicy(declared) = &object.spec else { return None };
+        let key = Key::new(Kind::EGRESS_POLICY, &object.meta.object.namespace, &object.meta.object.name);
+        Some((key, Some(Arc::new(Resource::EgressPolicy(Arc::clone(&declared.policy))))))
+    };
+    objects.filter_map(change).collect()
 }
 
 /// Counts the Ingresses that have the class `name` or no class. The error says which classes there are instead.

@@ -41,10 +41,10 @@ pub struct Args {
     /// Only this route or Ingress, as KIND/NAMESPACE/NAME[#RULE], NAMESPACE/NAME or NAME
     #[arg(long, value_parser = Selector::route)]
     route: Option<Selector>,
-    /// Only routes in this namespace
+    /// Only routes and EgressPolicies in this namespace
     #[arg(short = 'n', long)]
     namespace: Option<String>,
-    /// Only this host or TLS server name; `*.example.com` matches a suffix
+    /// Only this host, TLS server name or outside host; `*.example.com` matches a suffix
     #[arg(long)]
     host: Option<String>,
     /// Only paths with this prefix
@@ -301,7 +301,11 @@ fn row(event: &TapEvent, wide: bool, zone: &TimeZone) -> Vec<Cell> {
     cells
 }
 
+/// It is empty for traffic that leaves the cluster, of which peers see only the first packet.
 fn duration(event: &TapEvent) -> String {
+    if event.egress.is_some() {
+        return String::new();
+    }
     let micros = if event.phase == "open" { event.ttfb_us } else { event.dur_us };
     human::millis(micros as f64 / 1000.0)
 }
@@ -318,8 +322,14 @@ fn destination(event: &TapEvent) -> String {
     destination_pod(event).or_else(|| event.dst.clone()).or_else(|| backend(event)).unwrap_or_default()
 }
 
-/// The HTTP status, or `open`, `closed` or `failed` for a connection.
+/// The HTTP status; `open`, `closed` or `failed` for a connection; or the verdict on one that leaves the cluster.
 fn status(event: &TapEvent) -> Cell {
+    match event.egress.as_deref() {
+        Some("allowed") => return Cell::new("allowed", Tint::Good),
+        Some("denied") => return Cell::new("denied", Tint::Bad),
+        Some(verdict) => return Cell::new(verdict, Tint::Warn),
+        None => {}
+    }
     match event.status {
         Some(status @ 500..) => Cell::new(status.to_string(), Tint::Bad),
         Some(status @ 400..) => Cell::new(status.to_string(), Tint::Warn),
@@ -352,18 +362,34 @@ fn destination_pod(event: &TapEvent) -> Option<String> {
     Some(kinds::reference("Pod", namespace.unwrap_or_default(), pod.rsplit('/').next().unwrap_or(pod)))
 }
 
+/// The host and path. For traffic that leaves the cluster, the host or else the address, with the port.
+fn target(event: &TapEvent) -> String {
+    let outside = event.egress.as_ref().and(event.dst.as_ref()).and_then(|dst| dst.parse::<SocketAddr>().ok());
+    match (outside, &event.host) {
+        (Some(address), Some(host)) => format!("{host}:{}", address.port()),
+        (Some(address), None) => address.to_string(),
+        (None, _) => [&event.host, &event.path].into_iter().flatten().map(String::as_str).collect(),
+    }
+}
+
 /// `GET shop.example/cart` or `TCP`, followed by the reason if that is not `ok`, and by the policy that decided.
 /// To fit `width`, the target is shortened first, so that the reason stays in view.
 fn request(event: &TapEvent, width: usize) -> String {
     const MIN_TARGET: usize = 8;
     let verb = event.method.clone().unwrap_or_else(|| event.kind.to_ascii_uppercase());
-    let target = String::from_iter([&event.host, &event.path].into_iter().flatten().map(String::as_str));
-    let reason = if matches!(event.reason.as_str(), "ok" | "") { String::new() } else { format!("({})", event.reason) };
+    let target = target(event);
+    // The status of an egress verdict says all that its reason does.
+    let is_plain = matches!(event.reason.as_str(), "ok" | "") || event.egress.is_some();
+    let reason = if is_plain { String::new() } else { format!("({})", event.reason) };
     let policy = event.policy_name.as_ref().map(|name| format!("policy={name}")).unwrap_or_default();
     let join = |target: &str| {
         let parts = [verb.as_str(), target, reason.as_str(), policy.as_str()];
         clean(&Vec::from_iter(parts.into_iter().filter(|part| !part.is_empty())).join(" "))
     };
+    if event.egress.is_some() {
+        // The host matters more than the policy.
+        return shorten(&join(&target), width);
+    }
     let room = width.saturating_sub(join("").chars().count() + 1).max(MIN_TARGET);
     shorten(&join(&shorten(&clean(&target), room)), width)
 }

@@ -35,6 +35,9 @@ fn command_sections(path: &[&str]) -> String {
     let lines = text.lines().skip_while(|line| *line != "Commands:").skip(1).take_while(|line| !line.is_empty());
     // Lines that continue a description are indented further.
     let names = lines.filter(|line| !line.starts_with("   ")).filter_map(|line| line.split_whitespace().next());
+    // A command with a flattened help has a heading for each subcommand instead.
+    let heading = format!("meshctl {} ", path.join(" "));
+    let names = names.chain(text.lines().filter_map(|line| line.strip_prefix(&heading)?.strip_suffix(':')));
     let below =
         String::from_iter(names.filter(|name| *name != "help").map(|name| command_sections(&[path, &[name]].concat())));
     if !below.is_empty() {

@@ -8,7 +8,7 @@ import { follow } from "./live.js";
 import { badge, card, code, field, heading, input, muted, objectLink } from "./parts.js";
 import { Table } from "./table.js";
 
-/** @typedef {TapEvent & { id: number, policyName?: string }} Row */
+/** @typedef {TapEvent & { id: number, policyName?: string, egress?: string }} Row */
 
 /** Older events are discarded. */
 const MAX_EVENTS = 500;
@@ -26,14 +26,26 @@ const COLUMNS = [
   { title: "Time", cell: (event) => clock(event.ts * 1000) },
   { title: "Result", cell: outcome },
   { title: "Request", cell: (event) => h("button", { type: "button", value: event.id, title: "Show details" }, code(request(event))), style: "request" },
-  { title: "Route", cell: (event) => (event.route && event.routeKind ? objectLink(`${event.routeKind.toLowerCase()}/${event.route}`) : muted(event.route || "–")) },
+  { title: "Route", cell: decidedBy },
   { title: "Source", cell: (event) => [qualified("pod", event.srcPod) || event.srcIp, " ", h("small", {}, `via ${event.node}`)] },
   { title: "Destination", cell: (event) => [destinationPod(event) || event.dst || muted("–"), " ", event.dstNode && h("small", {}, `on ${event.dstNode}`)] },
-  { title: "Duration", numeric: true, cell: (event) => duration(event.durUs / 1000) },
+  { title: "Duration", numeric: true, cell: (event) => (event.egress ? muted("–") : duration(event.durUs / 1000)) },
 ];
 
 /** A rejected request can lack its method. @param {Row} event */
-const request = ({ kind, method, host, path }) => `${method || (kind === "http" ? "?" : kind.toUpperCase())} ${host}${path}`;
+const request = (event) => `${event.method || (event.kind === "http" ? "?" : event.kind.toUpperCase())} ${target(event)}`;
+
+/** Traffic that leaves the cluster has a host only if its client has looked one up. @param {Row} event */
+function target({ egress, host, path, dst }) {
+  if (!egress) return host + path;
+  return host ? host + dst.slice(dst.lastIndexOf(":")) : dst;
+}
+
+/** The route or, for traffic that leaves the cluster, the EgressPolicy. @param {Row} event */
+function decidedBy({ egress, policyName, route, routeKind }) {
+  if (egress) return objectLink(`egresspolicy/${policyName}`);
+  return route && routeKind ? objectLink(`${routeKind.toLowerCase()}/${route}`) : muted(route || "–");
+}
 
 /** All that is known of one event. @param {Row} event */
 function details(event) {
@@ -74,7 +86,8 @@ function destinationPod({ dstPod, dstWorkload, backend }) {
 }
 
 /** @param {Row} event */
-function outcome({ kind, phase, status, reason }) {
+function outcome({ kind, phase, status, reason, egress }) {
+  if (egress) return badge(egress, egress === "allowed" ? "good" : egress === "denied" ? "bad" : "warn");
   const why = reason !== "ok" && [" ", h("small", {}, reason)];
   if (kind !== "http") return [badge(phase === "open" ? "open" : "closed"), why];
   const tone = status >= 500 ? "bad" : status >= 400 || !status ? "warn" : "good";

@@ -93,7 +93,7 @@ interface Streams {
     base: Omit<Top, "backends">; total?: Outcomes; routes?: Outcomes[]; rules?: Outcomes[]; calls?: Outcomes[];
     backends?: { rule: RouteTraffic; backend: string; outcomes: Outcomes }[];
   };
-  tap: { base: { events: TapEvent[]; dropped: number; missing: MissingNode[]; nodes: number }; details?: { policyName: string }[] };
+  tap: { base: { events: TapEvent[]; dropped: number; missing: MissingNode[]; nodes: number }; details?: { policyName: string; egress?: string }[] };
 }
 
 /** The responses that all views share. */

@@ -79,6 +79,19 @@ export default {
     await tab.page.close();
   },
 
+  async "a connection that leaves the cluster has its verdict, server and policy (simulated events)"(context) {
+    const event = { ts: 1, kind: "tcp", method: "", path: "", backend: "", dstPod: "", dstWorkload: "", srcPod: "shop/cart-1", node: "a", dst: "192.0.2.1:443" };
+    const base = { events: [{ ...event, host: "api.example" }, { ...event, host: "" }], dropped: 0, missing: [], nodes: 1 };
+    const details = ["allowed", "denied"].map((egress) => ({ egress, policyName: "shop/cart" }));
+    const tab = await withResponses(context, { "tap-details": [200, { base, details }] });
+    await tab.visit("#/tap");
+    await tab.page.getByRole("button", { name: "Start" }).click();
+    await tab.hasRow("Events", /allowed \| TCP api\.example:443 \| egresspolicy\/shop\/cart/);
+    await tab.hasRow("Events", /denied \| TCP 192\.0\.2\.1:443 \| egresspolicy\/shop\/cart/);
+    assert.deepEqual(tab.errors, []);
+    await tab.page.close();
+  },
+
   async "a sparkline keeps its size, a spike and a gap over a day"({ tab }) {
     const { label, line } = await tab.page.evaluate(async () => {
       // The query makes a module with a history of its own.

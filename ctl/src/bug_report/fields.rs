@@ -20,7 +20,7 @@ const VERBATIM: &str = "\
     exposeHeaders wellKnownCACertificates clusterIP clusterIPs externalIPs ipFamilies ipFamilyPolicy ipMode \
     externalTrafficPolicy internalTrafficPolicy loadBalancerClass loadBalancerIP loadBalancerSourceRanges \
     sessionAffinity action serviceAccount allowedRanges trustedProxies anyOf headerRegexMatch configMap defaultBackend \
-    defaultCertificate tcpServices udpServices requestHeaders idle \
+    defaultCertificate tcpServices udpServices requestHeaders idle networks ports \
     node nodes instance state version root roles authorities transport leader signedBy verdict gateway gatewayKind \
     gatewayName gatewayNamespace listener addresses ruleName backend backends emptyBackends clients pod zone capture \
     code severity field origin subject issuer serial names to changed";

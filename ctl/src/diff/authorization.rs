@@ -120,7 +120,8 @@ fn network_rule(rule: &NetworkRule) -> String {
     format!("({})", options(&[("with", Some(peers)), ("ports", Some(text::set(rule.ports.iter().map(port))))]))
 }
 
-fn selected(what: &str, selector: &LabelSelector) -> String {
+/// `all pods`, or `pods with app=cart`.
+pub fn selected(what: &str, selector: &LabelSelector) -> String {
     if selector.requirements.is_empty() { format!("all {what}") } else { format!("{what} with {selector}") }
 }
 

@@ -213,6 +213,7 @@ impl Config {
         let enrollable = input.objects.keys().filter(|it| matches!(it.kind, ObjectKind::Pod | ObjectKind::Namespace));
         let enrollable = BTreeSet::from_iter(enrollable.cloned());
 
+        let egress_policies = manifests::egress_policies(input.objects.values());
         let mut compiler = Compiler::new(Settings::default(), Allocations::new());
         let objects = input.objects.into_iter().map(|(name, object)| (name, Some(object)));
         let statuses =
@@ -221,7 +222,7 @@ impl Config {
             let gateway = Key::new(Kind::Gateway, &status.object.namespace, &status.object.name);
             Some((gateway, status.service_requirements.as_ref()?.service.clone()))
         }));
-        let config = Config::of_resources(manifests::resources(&compiler));
+        let config = Config::of_resources([manifests::resources(&compiler), egress_policies].concat());
 
         let is_attached = |it: &Resource| matches!(it, Resource::Route(route) if !route.attachments.is_empty());
         let attached = config.resources.iter().filter(|(_, resource)| is_attached(resource));

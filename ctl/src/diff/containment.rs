@@ -32,11 +32,13 @@ fn covers_clients(wide: &TrafficRule, narrow: &TrafficRule) -> bool {
         && covers_ranges(&narrow.not_clients, &wide.not_clients)
 }
 
-fn covers_ranges(wide: &[Cidr], narrow: &[Cidr]) -> bool {
+/// Whether the ranges of `wide` together hold every address of `narrow`.
+pub fn covers_ranges(wide: &[Cidr], narrow: &[Cidr]) -> bool {
     text::ranges(&[wide, narrow].concat()) == text::ranges(wide)
 }
 
-fn covers_hosts(wide: &[String], narrow: &[String]) -> bool {
+/// Whether each host of `narrow`, which may have a wildcard, is covered by one of `wide`.
+pub fn covers_hosts(wide: &[String], narrow: &[String]) -> bool {
     covers_each(wide, narrow, |wide, narrow| HostPattern::of_gateway(wide).covers(&HostPattern::of_gateway(narrow)))
 }
 

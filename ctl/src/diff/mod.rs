@@ -13,6 +13,7 @@ mod config;
 mod containment;
 mod declared;
 mod denials;
+mod egress_policies;
 mod enrollment;
 mod gateway_policies;
 mod live;

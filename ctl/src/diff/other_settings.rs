@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use meshgate_core::resource::{
-    AuthorizationPolicy, ClusterNetworkPolicy, Gateway, Pod, Resource, Route, RoutePolicy, Service,
+    AuthorizationPolicy, ClusterNetworkPolicy, EgressPolicy, Gateway, Pod, Resource, Route, RoutePolicy, Service,
 };
 use meshgate_core::snapshot::{AuthorizationRules, AuthorizationTarget, GatewayAddress};
 
@@ -81,6 +81,7 @@ pub fn digest(resource: &Resource) -> Option<String> {
             policy, ClusterNetworkPolicy::default();
             tier, priority, namespaces, pods, ingress, egress, audit
         ),
+        Resource::EgressPolicy(policy) => unlisted!(policy, EgressPolicy::default(); pods, allow, audit),
         // The types of these kinds cannot get fields.
         Resource::Certificate(_)
         | Resource::Endpoints(_)

@@ -7,7 +7,7 @@ use super::declared::{self, Declared};
 use super::offers::Offers;
 use super::sites::Sites;
 use super::traced::Tracer;
-use super::{cluster_policies, denials, enrollment, nodes, other_settings};
+use super::{cluster_policies, denials, egress_policies, enrollment, nodes, other_settings};
 use crate::output::diff::Diff;
 
 /// Traces the derived requests, and those of the log, on both sides.
@@ -22,6 +22,7 @@ pub fn compare(before: &Config, after: &Config, log: &AccessLog) -> Diff {
     declared::compare_key_generation(before, after, &mut changes);
     denials::compare(before, after, &mut changes);
     cluster_policies::compare(before, after, &mut changes);
+    egress_policies::compare(before, after, &mut changes);
     enrollment::compare(before, after, &mut changes);
     nodes::compare(before, after, &mut changes);
     other_settings::compare(before, after, &mut changes);

@@ -68,14 +68,21 @@ pub(super) fn check(definitions: &Definitions) -> [Check; 2] {
         Ok(all) => all,
         Err(error) => return [gateway.unreadable(error), own.unreadable(error)],
     };
-    let kinds = ObjectKind::ALL.iter().filter(|kind| kind.group() == OWN_GROUP);
-    let own = own.passes("meshgate's CRDs are established").problem(
-        Status::Failed,
-        "meshgate's CRDs are missing or unusable",
-        kinds.filter_map(|&kind| defect(all, kind)).collect(),
-        "Apply the manifests again with `kubectl apply -k manifests`, or run `helm upgrade` with crds.install=true.",
-    );
-    [gateway_api(gateway, all), own]
+    [gateway_api(gateway, all), own_kinds(own, all)]
+}
+
+fn own_kinds(check: Check, all: &[Value]) -> Check {
+    const APPLY: &str =
+        "Apply the manifests again with `kubectl apply -k manifests`, or run `helm upgrade` with crds.install=true.";
+    // A cluster that was upgraded from 0.3.0 may lack this CRD, and works without it.
+    let is_left_out = |kind: ObjectKind| kind == ObjectKind::EgressPolicy && find(all, kind).is_none();
+    let kinds = ObjectKind::ALL.iter().copied().filter(|kind| kind.group() == OWN_GROUP);
+    let (left_out, needed): (Vec<_>, Vec<_>) = kinds.partition(|&kind| is_left_out(kind));
+    let defects = |kinds: Vec<ObjectKind>| Vec::from_iter(kinds.into_iter().filter_map(|kind| defect(all, kind)));
+    check
+        .passes("meshgate's CRDs are established")
+        .problem(Status::Failed, "meshgate's CRDs are missing or unusable", defects(needed), APPLY)
+        .problem(Status::Warning, "EgressPolicies cannot be created", defects(left_out), APPLY)
 }
 
 fn gateway_api(check: Check, all: &[Value]) -> Check {

@@ -116,6 +116,11 @@ const OPTIONAL: &[Optional] = &[
         remedy: "Add these permissions to the reconciler's role before you refer to an InferencePool.",
     },
     Optional {
+        covers: |need| need.resource.split('/').next() == Some(ObjectKind::EgressPolicy.plural()),
+        problem: "the reconciler cannot serve EgressPolicies",
+        remedy: "Add these permissions to the reconciler's ClusterRole before you rely on an EgressPolicy.",
+    },
+    Optional {
         covers: |need| need.name.starts_with(FURTHER_NODE_RECORDS),
         problem: "the reconciler cannot record thousands of removed Nodes",
         remedy: "Add these permissions to the reconciler's Role if your cluster replaces thousands of Nodes in four days.",
@@ -163,11 +168,13 @@ impl Need {
 /// The verb with which the status of a kind is written, if it is.
 fn status_verb(kind: ObjectKind) -> Option<&'static str> {
     use ObjectKind::{AuthorizationPolicy, BackendTlsPolicy, Gateway, GatewayClass, Ingress, ListenerSet, Mesh};
-    use ObjectKind::{BackendTrafficPolicy, InferencePool, RoutePolicy, TelemetryPolicy, XBackend};
+    use ObjectKind::{BackendTrafficPolicy, EgressPolicy, InferencePool, RoutePolicy, TelemetryPolicy, XBackend};
     match kind {
         Ingress => Some("patch"),
         GatewayClass | Gateway | ListenerSet | BackendTlsPolicy | Mesh | AuthorizationPolicy => Some("update"),
-        RoutePolicy | XBackend | BackendTrafficPolicy | TelemetryPolicy | InferencePool => Some("update"),
+        RoutePolicy | XBackend | BackendTrafficPolicy | TelemetryPolicy | InferencePool | EgressPolicy => {
+            Some("update")
+        }
         _ => kind.is_route().then_some("update"),
     }
 }

@@ -196,6 +196,10 @@ pub struct TapEvent {
     pub via: Option<String>,
     /// The policy that allowed or denied it.
     pub policy_name: Option<String>,
+    /// The verdict of EgressPolicies on traffic that leaves the cluster: `allowed`, `audited` or `denied`. Other
+    /// events lack this field.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub egress: Option<String>,
 }
 
 impl TapEvent {
@@ -232,6 +236,7 @@ impl TapEvent {
             dst_node: some(event.dst_node),
             via: some(event.via),
             policy_name: some(details.policy_name),
+            egress: some(details.egress),
         }
     }
 }

@@ -89,8 +89,6 @@ fn rules_for(sources: &BTreeSet<Source<'_>>, port: u32) -> Vec<Value> {
 }
 
 /// The policies that allow `calls`, which have no [`obstacle`], followed by the namespace's default deny.
-///
-/// Their names end with the time. Otherwise, applying a later suggestion would put enforced policies into audit mode.
 pub(super) fn policies(namespace: &str, calls: &HashSet<ObservedCall>, now: Timestamp) -> Vec<Value> {
     let mut targets: BTreeMap<&[String], Target<'_>> = BTreeMap::new();
     for call in calls {
@@ -103,26 +101,56 @@ pub(super) fn policies(namespace: &str, calls: &HashSet<ObservedCall>, now: Time
             _ => clients.others.insert(source),
         };
     }
-    let time = now.strftime("%Y%m%d%H%M%S").to_string();
-    let mut uses: BTreeMap<String, usize> = BTreeMap::new();
-    let mut policy = |stem: &str, selector: Value, rules: &[Value]| {
-        let stem = stem[..stem.floor_char_boundary(MAX_STEM)].trim_end_matches('.');
-        let number = *uses.entry(stem.to_owned()).and_modify(|count| *count += 1).or_insert(1);
-        let name = if number == 1 { format!("{stem}-{time}") } else { format!("{stem}-{time}-{number}") };
-        json!({
-            "apiVersion": "meshgate.dev/v1alpha1",
-            "kind": "AuthorizationPolicy",
-            "metadata": {"name": name, "namespace": namespace, "annotations": {"meshgate.dev/audit": "true"}},
-            "spec": {"targetRefs": [{"kind": "Pod", "selector": selector}], "rules": rules},
-        })
-    };
-    let mut policies = Vec::new();
-    for (selector, target) in &targets {
-        let labels = BTreeMap::from_iter(selector.iter().filter_map(|label| label.split_once('=')));
+    let spec = |selector: Value, rules: &[Value]| json!({"targetRefs": [{"kind": "Pod", "selector": selector}], "rules": rules});
+    let mut policies = Suggestions::new("AuthorizationPolicy", namespace, now);
+    for (labels, target) in &targets {
         let stem = target.names.first().copied().unwrap_or_default();
-        policies
-            .extend(target.rules().chunks(MAX_ITEMS).map(|rules| policy(stem, json!({"matchLabels": labels}), rules)));
+        target.rules().chunks(MAX_ITEMS).for_each(|rules| policies.add(stem, spec(selector(labels), rules)));
     }
-    policies.push(policy("default-deny", json!({}), &[]));
-    policies
+    policies.finish(spec(json!({}), &[]))
+}
+
+/// The selector for labels that are spelled `name=value`.
+pub(super) fn selector(labels: &[String]) -> Value {
+    json!({"matchLabels": BTreeMap::from_iter(labels.iter().filter_map(|label| label.split_once('=')))})
+}
+
+/// Policies of one kind in audit mode.
+///
+/// Their names end with the time. Otherwise, applying a later suggestion would put enforced policies into audit mode.
+pub(super) struct Suggestions<'n> {
+    kind: &'static str,
+    namespace: &'n str,
+    time: String,
+    /// The number of names with each stem.
+    uses: BTreeMap<String, usize>,
+    manifests: Vec<Value>,
+}
+
+impl<'n> Suggestions<'n> {
+    pub(super) fn new(kind: &'static str, namespace: &'n str, now: Timestamp) -> Self {
+        let time = now.strftime("%Y%m%d%H%M%S").to_string();
+        Suggestions { kind, namespace, time, uses: BTreeMap::new(), manifests: Vec::new() }
+    }
+
+    /// Adds a policy whose name begins with `stem`.
+    pub(super) fn add(&mut self, stem: &str, spec: Value) {
+        let time = &self.time;
+        let stem = stem[..stem.floor_char_boundary(MAX_STEM)].trim_end_matches('.');
+        let number = *self.uses.entry(stem.to_owned()).and_modify(|count| *count += 1).or_insert(1);
+        let name = if number == 1 { format!("{stem}-{time}") } else { format!("{stem}-{time}-{number}") };
+        let mut manifest = json!({
+            "apiVersion": "meshgate.dev/v1alpha1",
+            "kind": self.kind,
+            "metadata": {"name": name, "namespace": self.namespace, "annotations": {"meshgate.dev/audit": "true"}},
+        });
+        manifest["spec"] = spec;
+        self.manifests.push(manifest);
+    }
+
+    /// The manifests, followed by the namespace's default deny, which has this spec.
+    pub(super) fn finish(mut self, default_deny: Value) -> Vec<Value> {
+        self.add("default-deny", default_deny);
+        self.manifests
+    }
 }

@@ -9,6 +9,7 @@ mod cluster;
 mod conventions;
 mod diff;
 mod doctor;
+mod egress;
 mod explain;
 mod fake;
 mod files;

@@ -56,7 +56,7 @@ pub(super) fn explain(context: &AdminContext, request: &pb::ExplainRequest) -> R
     Ok(response)
 }
 
-fn invalid(error: &str) -> Status {
+pub(super) fn invalid(error: &str) -> Status {
     Status::invalid_argument(format!("invalid request: {error}"))
 }
 

@@ -8,6 +8,7 @@ pub(crate) mod ambient;
 mod backends;
 mod certificates;
 mod edits;
+mod egress;
 mod fan_out;
 pub(crate) mod heads;
 pub mod http;

@@ -157,7 +157,10 @@ pub(super) fn policies(
     let mut response = pb::ListPoliciesResponse::default();
     let kinds = ObjectKind::ALL.iter().copied().filter(|kind| kind.is_policy());
     let all = kinds.flat_map(|kind| known(view, findings, kind, &request.namespace));
-    response.policies.extend(all.map(|name| policy(view, findings, &name)));
+    let is_wanted = |name: &ObjectRef| {
+        request.namespace.is_empty() || view.compiler.is_policy_of_namespace(name, &request.namespace)
+    };
+    response.policies.extend(all.filter(is_wanted).map(|name| policy(view, findings, &name)));
     response.policies.sort_by(|a, b| a.kind.cmp(&b.kind));
     response
 }

@@ -13,6 +13,7 @@ use meshgate_proto::admin as pb;
 use meshgate_proto::admin::admin_server::{Admin, AdminServer};
 use meshgate_proto::admin::ambient_server::AmbientServer;
 use meshgate_proto::admin::backends_server::BackendsServer;
+use meshgate_proto::admin::egress_server::EgressServer;
 use meshgate_proto::admin::failures_server::FailuresServer;
 use meshgate_proto::admin::filtered_traffic_server::FilteredTrafficServer;
 use meshgate_proto::admin::inspect_server::InspectServer;
@@ -35,6 +36,7 @@ use tonic::{Request, Response, Status};
 
 use super::ambient::AmbientService;
 use super::backends::{BackendsService, explain};
+use super::egress::EgressService;
 use super::fan_out::{LEADER_TIMEOUT, ask_leader};
 use super::heads::current_members;
 use super::inspect::{InspectService, Inspector};
@@ -123,6 +125,7 @@ fn router(context: &Arc<AdminContext>, table_findings: &Arc<TableFindings>) -> R
             ObjectsServer::new(ObjectsService::new(Arc::clone(context), Arc::clone(table_findings)))
                 .max_encoding_message_size(MAX_MESSAGE),
         )
+        .add_service(EgressServer::new(EgressService(Arc::clone(context))).max_encoding_message_size(MAX_MESSAGE))
         .add_service(BackendsServer::new(BackendsService(Arc::clone(context))).max_encoding_message_size(MAX_MESSAGE))
         .add_service(
             AmbientServer::new(AmbientService::new(Arc::clone(context))).max_encoding_message_size(MAX_MESSAGE),

@@ -25,6 +25,7 @@ use meshgate_proto::admin::traffic_details_server::TrafficDetails;
 use meshgate_proto::admin::traffic_server::{Traffic, TrafficServer};
 use meshgate_proto::observe::{DetailedWatchRequest, WatchRequest, watch_request};
 use meshgate_runtime::drain::Phase;
+use meshgate_wire::admin_messages::egress_coverage;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
@@ -190,8 +191,17 @@ impl TrafficDetails for TrafficService {
             )));
         }
         let mut wanted = DetailedWatchRequest::default();
-        wanted.calls = Some(request);
-        self.start(calls::Calls::default(), wanted, None)
+        wanted.calls = Some(request.clone());
+        let responses = self.start(calls::Calls::default(), wanted, None)?;
+        if !request.egress {
+            return Ok(responses);
+        }
+        let context = Arc::clone(&self.context);
+        let add_coverage = move |mut response: pb::WatchCallsResponse| {
+            response.egress = context.current().map(|applied| egress_coverage(&applied.table, &request.namespace));
+            response
+        };
+        Ok(responses.map(|responses| responses.map_ok(add_coverage).boxed()))
     }
 
     async fn tap(&self, request: Request<pb::TapRequest>) -> Result<Response<Self::TapStream>, Status> {

@@ -1,5 +1,7 @@
 //! Converts table queries to admin API messages. Peers use it to respond to `meshctl`, which also uses it offline.
 
+mod egress;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
@@ -10,6 +12,8 @@ use meshgate_core::table::{
     DetailedExplanation, MatchOutcome, PolicyReport, RouteExplanation, RouteLine, Sender, Table,
 };
 use meshgate_proto::admin as pb;
+
+pub use self::egress::{egress_coverage, explain_egress};
 
 /// The kind, namespace and name of a route's parent: a Gateway or a Service.
 pub fn parent(gateway: &Key) -> (&'static str, &str, &str) {

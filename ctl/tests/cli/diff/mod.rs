@@ -1,6 +1,7 @@
 //! `meshctl diff`.
 
 mod destinations;
+mod egress;
 mod gateway_policies;
 mod labels;
 mod objects;

@@ -124,6 +124,23 @@ fn crds_that_are_missing_old_or_not_established() {
 }
 
 #[test]
+fn a_cluster_without_the_crd_or_the_permissions_for_egress_policies_only_gets_a_warning() {
+    let site = Site::new();
+    site.doctor();
+    let answer = |mut review: Value| {
+        review["status"]["allowed"] = (!asked(&review)[4].starts_with("egresspolicies")).into();
+        review.to_string()
+    };
+    site.write("answers.json", &String::from_iter(reviews(&site).into_iter().map(answer)));
+    assert_eq!(site.doctor().problems(), ["permissions warning"]);
+
+    let mut site = Site::new();
+    site.list("customresourcedefinitions").retain(|crd| crd["metadata"]["name"] != "egresspolicies.meshgate.dev");
+    assert_eq!(site.doctor().problems(), ["meshgate-crds warning"]);
+    assert!(!reviews(&site).iter().any(|review| asked(review)[4] == "egresspolicies"));
+}
+
+#[test]
 fn a_cluster_without_the_gateway_api_needs_no_permissions_for_it() {
     let mut site = Site::new();
     site.list("customresourcedefinitions").retain(|crd| crd["metadata"]["name"].as_str().unwrap().ends_with(".dev"));

@@ -74,7 +74,9 @@ impl TrafficSource for LocalTraffic {
             }
             None => {
                 let unknown = || Status::unimplemented("this peer does not know the requested view");
-                let session = self.watch.calls(&request.calls.ok_or_else(unknown)?.namespace);
+                let wanted = request.calls.ok_or_else(unknown)?;
+                let open = if wanted.egress { TrafficWatch::outside_calls } else { TrafficWatch::calls };
+                let session = open(&self.watch, &wanted.namespace);
                 ("calls", session.map(|mut calls| reports(move || calls.take())))
             }
         };

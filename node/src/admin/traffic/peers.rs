@@ -102,7 +102,7 @@ impl Peers {
                 (peer.starting, peer.problem) = (false, Some(NodeError::Dead));
                 continue;
             }
-            if !self.request.outcome_filter.is_empty() && !members.supports(member, feature::TAP_OUTCOME_FILTER) {
+            if needed_feature(&self.request).is_some_and(|feature| !members.supports(member, feature)) {
                 (peer.starting, peer.problem) = (false, Some(NodeError::Older));
                 continue;
             }
@@ -152,6 +152,14 @@ impl Peers {
     }
 }
 
+/// The feature without which a peer would ignore a part of the request, and report something else.
+fn needed_feature(request: &DetailedWatchRequest) -> Option<u32> {
+    if request.calls.as_ref().is_some_and(|calls| calls.egress) {
+        return Some(feature::EGRESS_POLICIES);
+    }
+    (!request.outcome_filter.is_empty()).then_some(feature::TAP_OUTCOME_FILTER)
+}
+
 /// Passes on a peer's responses. The last item is always the problem that ended them. It holds a permit of `opening`
 /// until the first item, and the peer's time runs only from when it has that permit.
 fn updates(responses: DetailedWatchStream, opening: Arc<Semaphore>) -> impl Stream<Item = Update> + Send + 'static {
@@ -188,6 +196,15 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
     use super::*;
+
+    #[test]
+    fn only_peers_that_know_egress_policies_are_asked_for_outside_calls() {
+        let mut request = DetailedWatchRequest::default();
+        request.calls = Some(pb::WatchCallsRequest::default());
+        assert_eq!(needed_feature(&request), None);
+        request.calls.get_or_insert_default().egress = true;
+        assert_eq!(needed_feature(&request), Some(feature::EGRESS_POLICIES));
+    }
 
     #[tokio::test(start_paused = true)]
     async fn the_watches_of_5000_peers_open_in_turns_and_none_times_out_while_it_waits() {

@@ -1,7 +1,7 @@
 //! Lists every way to a Service with the restrictions on each, for `meshctl explain --backend`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 
 use super::lines::line;
 use super::policy_report::{access_rules, restriction};
@@ -9,6 +9,7 @@ use crate::snapshot::{BackendTarget, Filter, HostPattern, Key, Kind, MeshMode, S
 use crate::table::admitted::satisfying_ranges;
 use crate::table::gateway::ListenerEntry;
 use crate::table::path::Candidate;
+use crate::table::policy_set::{ConnectionSide, DialledPort, Direction};
 use crate::table::{Action, Denial, Flow, Matched, Origin, Table};
 
 /// One way to a Service.
@@ -105,6 +106,9 @@ impl Table {
         let line = line(self, placement.gateway, placement.listener, &placement.host, placement.candidate);
         let host = if placement.gateway.kind == Kind::Frontend { String::new() } else { line.host.to_string() };
         let mut restrictions = self.restrictions_at(placement);
+        if placement.gateway.kind == Kind::Frontend {
+            restrictions.extend(self.network_policies_of_pods(service, port).into_iter().map(str::to_owned));
+        }
         restrictions.extend(self.restriction_by_pods(placement.gateway, service, port).map(str::to_owned));
         if self.has_producer_rules(
             placement.gateway,
@@ -150,6 +154,21 @@ impl Table {
             }
         });
         each.collect::<Option<Vec<_>>>()?.pop()
+    }
+
+    /// The kinds of network policy that keep some clients from a Service's port. It is empty if any pod admits all.
+    fn network_policies_of_pods(&self, service: &Key, port: u16) -> BTreeSet<&'static str> {
+        let any_client = ConnectionSide { is_unknown_pod: true, ..ConnectionSide::at(Ipv4Addr::UNSPECIFIED.into()) };
+        let each = self.services.addresses(service, port).into_iter().map(|(to, _)| {
+            let (key, pod) = self.workload(to.ip())?;
+            let port = DialledPort { transport: Transport::Tcp, number: to.port(), pod: Some(pod) };
+            let policy = self.mesh.policies.denying(Direction::Ingress, (key, pod), any_client, port)?;
+            Some(match policy.kind {
+                Kind::NetworkPolicy => "NetworkPolicy of the pods",
+                _ => "ClusterNetworkPolicy of the pods",
+            })
+        });
+        each.collect::<Option<_>>().unwrap_or_default()
     }
 
     /// The actions that a match's listener applies before routing.

@@ -4,6 +4,7 @@ mod absent_headers;
 mod backend_paths;
 mod conflicting_rules;
 mod denied_requests;
+mod egress;
 mod exempt_requests;
 mod explain;
 mod forecast;
@@ -24,6 +25,7 @@ mod unprotected;
 mod unverified_headers;
 
 pub use backend_paths::BackendPath;
+pub use egress::{EgressReport, EgressRuleLine};
 pub use explain::{MatchOutcome, RouteExplanation, Sender};
 pub use forecast::{Forecast, PossibleReply, Reply};
 pub use inventory::{CertificateUse, ServingEndpoint};

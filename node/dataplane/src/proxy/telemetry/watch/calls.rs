@@ -1,4 +1,4 @@
-//! The distinct calls to a namespace's pods: source, destination, protocol and port.
+//! The distinct calls to a namespace's pods, or from them out of the cluster: source, destination, protocol and port.
 //!
 //! Both ends are looked up when the call is made, because a short Job is gone by the next report.
 
@@ -54,6 +54,16 @@ pub(crate) struct Call<'a> {
     pub protocol: CallProtocol,
 }
 
+/// The calls that a session collects.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Direction {
+    /// To the namespace's pods.
+    #[default]
+    Inbound,
+    /// From those pods to servers outside the cluster.
+    Outside,
+}
+
 /// The long-lived traffic of a thread.
 pub(crate) trait OpenCalls: Send + Sync {
     fn for_each(&self, visit: &mut dyn FnMut(Call<'_>));
@@ -99,8 +109,13 @@ impl Calls {
         self.threads.lock().push(open);
     }
 
-    pub(super) fn open(self: &Arc<Self>, interest: &Arc<SharedInterest>, namespace: &str) -> Option<CallsSession> {
-        let collector = Collector { namespace: namespace.to_owned(), ..Collector::default() };
+    pub(super) fn open(
+        self: &Arc<Self>,
+        interest: &Arc<SharedInterest>,
+        namespace: &str,
+        direction: Direction,
+    ) -> Option<CallsSession> {
+        let collector = Collector { namespace: namespace.to_owned(), direction, ..Collector::default() };
         let collector = self.sessions.add(collector, interest)?;
         Some(CallsSession { calls: Arc::clone(self), interest: Arc::clone(interest), collector, rescans: RESCANS })
     }
@@ -108,11 +123,17 @@ impl Calls {
     pub(super) fn offer(&self, call: Call<'_>, table: &Table) {
         self.sessions.load().iter().for_each(|collector| collector.offer(call, table));
     }
+
+    /// `host` is the name that the client has looked up, or empty.
+    pub(super) fn offer_outside(&self, call: Call<'_>, host: &str, table: &Table) {
+        self.sessions.load().iter().for_each(|collector| collector.offer_outside(call, host, table));
+    }
 }
 
 #[derive(Default)]
 struct Collector {
     namespace: String,
+    direction: Direction,
     hasher: foldhash::quality::RandomState,
     state: RwLock<Collected>,
 }
@@ -128,18 +149,41 @@ struct Collected {
 struct NewCall {
     /// Without its destination.
     message: pb::ObservedCall,
+    /// The pod in the session's namespace.
     pod: Workload,
-    port: u16,
+    /// The pod's port, if the pod was called.
+    port: Option<u16>,
 }
 
 impl Collector {
+    /// The pod at an address, if the session collects its calls in this direction.
+    fn pod_at<'t>(&self, address: IpAddr, direction: Direction, table: &'t Table) -> Option<(&'t Key, &'t Workload)> {
+        table.workload(address).filter(|(key, _)| self.direction == direction && *key.namespace == *self.namespace)
+    }
+
     fn offer(&self, call: Call<'_>, table: &Table) {
-        let Some((key, pod)) = table.workload(call.to.ip()).filter(|(key, _)| *key.namespace == *self.namespace) else {
-            return;
-        };
+        let Some((key, pod)) = self.pod_at(call.to.ip(), Direction::Inbound, table) else { return };
         let source = Source::of(call, table);
         let port = call.to.port();
         let hash = self.hasher.hash_one((source, key, call.protocol, port));
+        self.add(hash, &|| NewCall { message: message(call, source), pod: pod.clone(), port: Some(port) });
+    }
+
+    fn offer_outside(&self, call: Call<'_>, host: &str, table: &Table) {
+        let Some((key, pod)) = self.pod_at(call.client, Direction::Outside, table) else { return };
+        let address = (!is_listable(host)).then(|| call.to.ip().to_canonical());
+        let hash = self.hasher.hash_one((key, host, address, call.protocol, call.to.port()));
+        self.add(hash, &|| {
+            let mut message = message(call, Source::of(call, table));
+            let server = message.outside.insert(pb::OutsideServer::default());
+            host.clone_into(&mut server.host);
+            server.address = address.map(|address| address.to_string()).unwrap_or_default();
+            NewCall { message, pod: pod.clone(), port: None }
+        });
+    }
+
+    /// Describes and queues a call, unless its hash is known.
+    fn add(&self, hash: u64, describe: &dyn Fn() -> NewCall) {
         if self.state.read().known.contains(&hash) {
             return;
         }
@@ -152,19 +196,34 @@ impl Collector {
             state.known.clear();
         }
         state.known.insert(hash);
-        let mut message = pb::ObservedCall::default();
-        message.protocol = call.protocol.name().to_owned();
-        message.port = port.into();
-        match source {
-            Source::Named { kind, namespace, name } => {
-                message.source_kind = kind.to_owned();
-                message.source_namespace = namespace.to_owned();
-                message.source_name = name.to_owned();
-            }
-            Source::Unknown(address) => message.source_name = address.to_string(),
-        }
-        state.new.push(NewCall { message, pod: pod.clone(), port });
+        state.new.push(describe());
     }
+}
+
+/// A call without its destination.
+fn message(call: Call<'_>, source: Source<'_>) -> pb::ObservedCall {
+    let mut message = pb::ObservedCall::default();
+    message.protocol = call.protocol.name().to_owned();
+    message.port = call.to.port().into();
+    match source {
+        Source::Named { kind, namespace, name } => {
+            message.source_kind = kind.to_owned();
+            message.source_namespace = namespace.to_owned();
+            message.source_name = name.to_owned();
+        }
+        Source::Unknown(address) => message.source_name = address.to_string(),
+    }
+    message
+}
+
+/// Whether `hosts` of an EgressPolicy can hold a name. DNS allows more, such as `_` and a literal `*`.
+fn is_listable(host: &str) -> bool {
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label.trim_matches('-') == label
+            && label.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-'))
+    };
+    host.split('.').all(is_label) && host.parse::<IpAddr>().is_err()
 }
 
 /// An open collection of calls. Dropping it ends the collection.

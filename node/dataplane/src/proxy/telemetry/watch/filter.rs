@@ -103,7 +103,7 @@ impl TapFilter {
             !is_captured(seen.gateway) && *seen.gateway.namespace == **namespace && *seen.gateway.name == **name
         };
         self.status.as_ref().is_none_or(|range| range.contains(&seen.status))
-            && self.namespace.as_ref().is_none_or(is_in)
+            && self.namespace.as_deref().is_none_or(|namespace| seen.namespace() == Some(namespace))
             && self.route.as_ref().is_none_or(is_route)
             && self.route_kind.as_ref().is_none_or(|kind| seen.route().is_some_and(|route| route.kind.name() == kind))
             && self.rule.is_none_or(|index| seen.rule.is_some_and(|rule| rule.matched().rule() == index))

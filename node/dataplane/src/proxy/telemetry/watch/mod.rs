@@ -23,6 +23,7 @@ use meshgate_core::table::Table;
 use meshgate_proto::admin as pb;
 
 pub use calls::CallsSession;
+use calls::Direction;
 pub(crate) use calls::{Call, CallProtocol, OpenCalls};
 pub use counts::Counts;
 pub use filter::TapFilter;
@@ -59,7 +60,13 @@ impl TrafficWatch {
 
     /// Starts to collect who calls the pods of a namespace. Returns `None` if too many such sessions are open.
     pub fn calls(&self, namespace: &str) -> Option<CallsSession> {
-        self.calls.open(&self.interest, namespace)
+        self.calls.open(&self.interest, namespace, Direction::Inbound)
+    }
+
+    /// Starts to collect what EgressPolicies let the pods of a namespace reach. Returns `None` if too many such sessions
+    /// are open.
+    pub fn outside_calls(&self, namespace: &str) -> Option<CallsSession> {
+        self.calls.open(&self.interest, namespace, Direction::Outside)
     }
 
     /// Registers the long-lived traffic of one worker thread.
@@ -97,9 +104,14 @@ impl Recorder {
         if let Some(nanos) = seen.latency().filter(|_| interest.top()) {
             self.shard.count(seen, nanos, &table);
         }
-        if let Some(to) = seen.endpoint.filter(|_| interest.calls() && seen.stage == Stage::Opened) {
+        if let Some(to) = seen.endpoint.filter(|_| interest.calls()) {
             let protocol = if seen.protocol == Protocol::Udp.name() { CallProtocol::Udp } else { CallProtocol::Tcp };
-            self.record_call(Call { gateway: seen.gateway, client: seen.client, to, protocol }, &table);
+            let call = Call { gateway: seen.gateway, client: seen.client, to, protocol };
+            if seen.stage == Stage::Opened {
+                self.record_call(call, &table);
+            } else if seen.stage.has_left_cluster() {
+                self.watch.calls.offer_outside(call, seen.host, &table);
+            }
         }
         if tappable && interest.tap() {
             self.watch.taps.offer(seen, &self.shard.node, &table);

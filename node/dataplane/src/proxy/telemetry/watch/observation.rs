@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use meshgate_core::snapshot::{Backend, BackendTarget, Key, Kind};
-use meshgate_core::table::{Denial, OwnedMatch, Table};
+use meshgate_core::table::{Denial, EgressVerdict, OwnedMatch, Table};
 use meshgate_core::traffic_filter::Outcome;
 use meshgate_proto::admin as pb;
 
@@ -26,6 +26,15 @@ pub(crate) enum Stage {
     Closed,
     /// A connection or flow has ended without reaching a pod.
     NeverOpened,
+    /// EgressPolicies have decided about a connection or flow that leaves the cluster. Nothing more is seen of it.
+    Egress(EgressVerdict),
+}
+
+impl Stage {
+    /// Whether EgressPolicies have let the traffic out of the cluster.
+    pub(super) fn has_left_cluster(self) -> bool {
+        matches!(self, Stage::Egress(EgressVerdict::Allowed | EgressVerdict::Audited))
+    }
 }
 
 /// A request, connection or flow. Fields have the meanings of the access log's, with times in nanoseconds.
@@ -122,6 +131,12 @@ impl Observation<'_> {
         self.rule.map(|rule| rule.matched().route)
     }
 
+    /// The namespace of the route or, for traffic that leaves the cluster, of the EgressPolicy.
+    pub(super) fn namespace(&self) -> Option<&str> {
+        let owner = if matches!(self.stage, Stage::Egress(_)) { self.policy } else { self.route() };
+        owner.map(|key| &*key.namespace)
+    }
+
     pub(super) fn service(&self) -> Option<&Key> {
         service_of(self.gateway, backend_of(self.rule, self.backend))
     }
@@ -130,6 +145,9 @@ impl Observation<'_> {
     pub(super) fn details(&self) -> pb::TapEventDetails {
         let mut details = pb::TapEventDetails::default();
         details.policy_name = self.policy.map(policy_name).unwrap_or_default();
+        if let Stage::Egress(verdict) = self.stage {
+            verdict.name().clone_into(&mut details.egress);
+        }
         details
     }
 
@@ -146,7 +164,7 @@ impl Observation<'_> {
         pb::TapEvent {
             ts: timestamp(now.checked_sub(age).unwrap_or(now)),
             kind: self.kind.to_owned(),
-            phase: if self.stage == Stage::Opened { "open" } else { "end" }.to_owned(),
+            phase: if self.stage == Stage::Opened || self.stage.has_left_cluster() { "open" } else { "end" }.to_owned(),
             node: node.to_owned(),
             reporter: reporter(self.gateway).to_owned(),
             gateway: gateway_name(self.gateway),

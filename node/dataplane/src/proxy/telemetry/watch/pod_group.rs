@@ -1,4 +1,4 @@
-//! Chooses the labels by which a suggested policy selects a called pod and its replacements.
+//! Chooses the labels by which a suggested policy selects a pod and its replacements.
 
 use std::cmp::Reverse;
 
@@ -25,11 +25,11 @@ pub(super) struct PodGroup {
 
 impl PodGroup {
     /// Prefers a Service that leads to `port`, and then the one with the most labels.
-    pub(super) fn of(pod: &Workload, port: u16, services: &[(&Key, &ServiceSelector)]) -> PodGroup {
+    pub(super) fn of(pod: &Workload, port: Option<u16>, services: &[(&Key, &ServiceSelector)]) -> PodGroup {
         let selecting = services.iter().filter(|(_, service)| service.labels.selects(&pod.labels));
         let groups = selecting.map(|(key, service)| {
             let selector = labels(pod, |name| !VOLATILE.contains(&name) && requires(service, name));
-            (service.leads_to(pod, port), PodGroup { name: key.name.to_string(), selector })
+            (port.is_some_and(|port| service.leads_to(pod, port)), PodGroup { name: key.name.to_string(), selector })
         });
         let best = groups
             .filter(|(_, group)| !group.selector.is_empty())

@@ -6,7 +6,7 @@ use meshgate_core::snapshot::{
     Attachment, Backend, BackendTarget, Frontend, Gateway, GatewayAddress, HostPattern, HttpMatch, Key, Kind, Listener,
     PathMatch, Protocol, Resource, Route, RouteHost, Rule, SnapshotId, Workload,
 };
-use meshgate_core::table::OwnedMatch;
+use meshgate_core::table::{EgressVerdict, OwnedMatch};
 use meshgate_proto::observe::Grouping;
 
 use super::interest::MAX_SESSIONS;
@@ -119,6 +119,25 @@ impl Fixture {
             endpoint_node: Some(&self.node),
             via: None,
         }
+    }
+
+    /// Records a verdict of the policy `front/out` on a connection of the client's pod.
+    fn record_egress(&self, verdict: EgressVerdict, host: &str, to: &str) {
+        let seen = Observation {
+            stage: Stage::Egress(verdict),
+            gateway: &Frontend::all(),
+            rule: None,
+            backend: None,
+            host,
+            status: 0,
+            policy: Some(&Key::new(Kind::EGRESS_POLICY, "front", "out")),
+            failed: verdict == EgressVerdict::Denied,
+            endpoint: to.parse().ok(),
+            endpoint_pod: None,
+            endpoint_node: None,
+            ..self.request()
+        };
+        self.recorder.record(&seen, true);
     }
 }
 
@@ -293,4 +312,48 @@ fn outside_clients_share_a_row_and_rows_are_bounded() {
     let report = top.take();
     assert!(report.truncated);
     assert_eq!(Counts::from(&report.total.unwrap()).count(), MAX_THREAD_ROWS as u64 + 1);
+}
+
+#[test]
+fn outside_calls_are_those_that_left_the_cluster_once_for_each_listable_name() {
+    let fixture = Fixture::new();
+    let mut outside = fixture.watch.outside_calls("front").unwrap();
+    let mut others = [fixture.watch.outside_calls("shop").unwrap(), fixture.watch.calls("front").unwrap()];
+    fixture.record_egress(EgressVerdict::Allowed, "a.example", "192.0.2.1:443");
+    fixture.record_egress(EgressVerdict::Audited, "a.example", "192.0.2.2:443");
+    fixture.record_egress(EgressVerdict::Audited, "a_b.example", "192.0.2.3:443");
+    fixture.record_egress(EgressVerdict::Audited, "*.example", "192.0.2.4:443");
+    fixture.record_egress(EgressVerdict::Audited, "", "[2001:db8::1]:22");
+    fixture.record_egress(EgressVerdict::Denied, "denied.example", "192.0.2.5:443");
+    fixture.recorder.record(&Observation { stage: Stage::Opened, ..fixture.request() }, true);
+    let calls = outside.take().calls.into_iter().map(|call| {
+        let server = call.outside.unwrap();
+        format!("{} {} {} {}", call.destination, server.host, server.address, call.port)
+    });
+    let expected = [
+        "page a.example  443",
+        "page a_b.example 192.0.2.3 443",
+        "page *.example 192.0.2.4 443",
+        "page  2001:db8::1 22",
+    ];
+    assert_eq!(Vec::from_iter(calls), expected);
+    assert!(others.iter_mut().all(|session| session.take().calls.is_empty()));
+}
+
+#[test]
+fn an_egress_verdict_reaches_the_tap_of_its_namespace_and_top() {
+    let fixture = Fixture::new();
+    let mut tap = fixture.watch.tap(filter("namespace", "front").unwrap(), 10).unwrap();
+    let mut top = fixture.watch.top(&all_groupings()).unwrap();
+    for verdict in [EgressVerdict::Allowed, EgressVerdict::Audited, EgressVerdict::Denied] {
+        fixture.record_egress(verdict, "a.example", "192.0.2.1:443");
+    }
+    let tapped = tap.take_detailed();
+    let events = tapped.base.unwrap().events.into_iter().zip(tapped.details);
+    let events =
+        events.map(|(event, more)| format!("{} {} {} {}", event.phase, event.host, more.egress, more.policy_name));
+    let expected =
+        ["open a.example allowed front/out", "open a.example audited front/out", "end a.example denied front/out"];
+    assert_eq!(Vec::from_iter(events), expected);
+    assert_eq!(rows(&top.take(), Grouping::Calls), ["serviceaccount/front/page,outside 3 1"]);
 }

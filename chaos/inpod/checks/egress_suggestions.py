@@ -1,0 +1,53 @@
+"""What meshctl shows of EgressPolicies, and the policies that it makes of observed traffic."""
+
+import json
+
+from inpod import meshctl, outside
+from inpod.check import Run, check
+from inpod.egress import VERDICTS, dials, other_ports, scene, targets
+
+SUGGEST = "policy suggest -n vault --egress -o json"
+HOSTS = ["api.payments.example", "www.public.example"]
+
+
+@check()
+def suggested_egress_policies(run: Run) -> None:
+    """Once enforced, suggested EgressPolicies allow the observed calls and no others, as `explain` and `tap` say."""
+    with scene(run) as made:
+        made.apply()
+        first = meshctl.call(run, SUGGEST)
+        run.must("without a policy, it prints one", first.returncode == 1 and "Apply this one" in first.stderr, first.stderr.strip())
+        made.apply(*json.loads(first.stdout)["items"])
+        # A public address is captured only once the helper has changed the pod's rules.
+        probes = targets(made.unnamed()[:1])
+        before = made.node.metric(VERDICTS)
+        run.eventually("the policy sees the pod", lambda: made.failures(probes) or (["no verdict"] if made.node.metric(VERDICTS) == before else []), 5)
+
+        addresses = made.unnamed()
+        watching = meshctl.start(run, f"{SUGGEST} --duration {3 + run.cluster.slack:g}s")
+        assert watching.stderr
+        run.must("both peers watch", "on 2 nodes" in (line := watching.stderr.readline().strip()), line)
+        made.allowed_by_name("during the watch", dials(*HOSTS))
+        made.allowed("during the watch", targets(addresses))
+        done = meshctl.finish(watching)
+        run.must("the result is complete", done.returncode == 0, done.stderr.strip())
+        policies = json.loads(done.stdout)["items"]
+        run.equal("the hosts", policies[0]["spec"]["allow"][0], {"hosts": HOSTS, "ports": [outside.TCP, f"{outside.UDP}/udp"]})
+
+        for policy in policies:
+            del policy["metadata"]["annotations"]
+        made.apply(*policies)
+        made.wait_until_checked(made.pod)
+        made.allowed_by_name("what was observed", dials(*HOSTS))
+        made.allowed("what was observed", targets(addresses))
+        made.denied("other addresses and ports", targets(made.unnamed()) + other_ports(addresses))
+
+        for host, code, verdict in ((HOSTS[0], 0, "allowed"), ("unlisted.example", 1, "denied")):
+            explained = meshctl.call(run, f"explain {host}:{outside.TCP} --source {made.pod.addresses[0]} -o json")
+            run.equal(f"explain {host}", (explained.returncode, json.loads(explained.stdout)["egress"]["verdict"]), (code, verdict))
+            tapping = meshctl.start(run, f"tap -n vault --host {host} --count 1 -o json")
+            assert tapping.stderr
+            tapping.stderr.readline()
+            made.failures(targets(made.resolver.addresses(host)[:1])[:1])
+            event = json.loads(meshctl.finish(tapping).stdout)
+            run.equal(f"tap {host}", (event["host"], event["egress"]), (host, verdict))
