@@ -12,6 +12,7 @@ resources:
 - flow-schema.yaml
 - crds.yaml
 - crd-authorization.yaml
+- crd-egress-policy.yaml
 - crd-route-policy.yaml
 - rollback-guard.yaml
 - classes.yaml

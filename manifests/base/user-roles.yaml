@@ -9,7 +9,7 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [meshgate.dev]
-  resources: [authorizationpolicies, gatewayparameters, routepolicies]
+  resources: [authorizationpolicies, egresspolicies, gatewayparameters, routepolicies]
   verbs: [get, list, watch]
 ---
 # A policy applies only in its own namespace, like the Ingresses and NetworkPolicies that these roles can already write.
@@ -24,5 +24,5 @@ metadata:
     rbac.authorization.k8s.io/aggregate-to-admin: "true"
 rules:
 - apiGroups: [meshgate.dev]
-  resources: [authorizationpolicies, routepolicies]
+  resources: [authorizationpolicies, egresspolicies, routepolicies]
   verbs: [create, delete, deletecollection, patch, update]

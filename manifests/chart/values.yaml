@@ -424,8 +424,8 @@ openshift:
 rbac:
   # Creates roles and their bindings. If false, the chart creates only the service accounts.
   create: true
-  # Lets the standard role `view` read meshgate's kinds, and `edit` and `admin` write RoutePolicies and
-  # AuthorizationPolicies.
+  # Lets the standard role `view` read meshgate's kinds, and `edit` and `admin` write RoutePolicies,
+  # AuthorizationPolicies and EgressPolicies.
   aggregate: true
 
 flowSchema:

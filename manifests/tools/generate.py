@@ -68,6 +68,7 @@ def generated() -> dict[pathlib.Path, str]:
         VALUES_REFERENCE: values_reference.page(versioned[CHART / "values.yaml"]),
         CHART / "files/crd-parameters.yaml": header + (MANIFESTS / "base/crds.yaml").read_text(),
         CHART / "files/crd-authorization.yaml": header + (MANIFESTS / "base/crd-authorization.yaml").read_text(),
+        CHART / "files/crd-egress-policy.yaml": header + (MANIFESTS / "base/crd-egress-policy.yaml").read_text(),
         CHART / "files/crd-route-policy.yaml": header + (MANIFESTS / "base/crd-route-policy.yaml").read_text(),
         CHART / "files/rollback-guard.yaml": header + (MANIFESTS / "base/rollback-guard.yaml").read_text(),
         CHART / "values.schema.json": json.dumps(values_schema.values(), indent=1) + "\n",

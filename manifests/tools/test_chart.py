@@ -161,7 +161,7 @@ class Upgrades(unittest.TestCase):
     def test_an_uninstall_keeps_the_crds_and_the_ca(self) -> None:
         objects = chart()
         crds = [one for one in objects.values() if one["kind"] == "CustomResourceDefinition"]
-        self.assertEqual([one["metadata"]["annotations"]["helm.sh/resource-policy"] for one in crds], ["keep"] * 3)
+        self.assertEqual([one["metadata"]["annotations"]["helm.sh/resource-policy"] for one in crds], ["keep"] * 4)
         self.assertFalse({one["kind"] for one in objects.values()} & {"Secret", "Namespace"})
 
     def test_the_admission_policies_fail_closed_and_survive_a_reinstall(self) -> None:

@@ -143,7 +143,7 @@ class Roles(unittest.TestCase):
         kinds = [one["spec"]["names"]["plural"] for one in objects.values() if one["kind"] == "CustomResourceDefinition"]
         self.assertCountEqual(objects["ClusterRole/meshgate-view"]["rules"][0]["resources"], kinds)
         edit = objects["ClusterRole/meshgate-edit"]
-        self.assertEqual([rule["resources"] for rule in edit["rules"]], [["authorizationpolicies", "routepolicies"]])
+        self.assertEqual([rule["resources"] for rule in edit["rules"]], [["authorizationpolicies", "egresspolicies", "routepolicies"]])
         self.assertNotIn("rbac.authorization.k8s.io/aggregate-to-view", edit["metadata"]["labels"])
         self.assertNotIn("aggregate-to", json.dumps(chart("--set=rbac.aggregate=false")))
 

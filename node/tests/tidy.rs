@@ -91,6 +91,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("opentelemetry_sdk", &["node/dataplane/src/proxy/telemetry"]),
     ("opentelemetry_otlp", &["node/dataplane/src/proxy/telemetry"]),
     ("hickory_resolver", &["node/dataplane/src/proxy/transport/dns.rs"]),
+    ("hickory_proto", &["node/ambient/src/lookups", "node/fuzz"]),
     ("jsonwebtoken", &["node/identity"]),
     ("rcgen", &["node/identity", "node/demo"]),
 ];

@@ -17,7 +17,7 @@
   resources: [xbackends, xbackendtrafficpolicies, xlistenersets, xmeshes, xtelemetrypolicies]
   verbs: [get, list, watch]
 - apiGroups: [meshgate.dev]
-  resources: [authorizationpolicies, gatewayparameters, routepolicies]
+  resources: [authorizationpolicies, egresspolicies, gatewayparameters, routepolicies]
   verbs: [get, list, watch]
 - apiGroups: [networking.k8s.io]
   resources: [ingresses, ingressclasses, networkpolicies]
@@ -62,7 +62,7 @@
   resources: [inferencepools/status]
   verbs: [patch, update]
 - apiGroups: [meshgate.dev]
-  resources: [authorizationpolicies/status, routepolicies/status]
+  resources: [authorizationpolicies/status, egresspolicies/status, routepolicies/status]
   verbs: [patch, update]
 - apiGroups: [networking.k8s.io]
   resources: [ingresses/status]
@@ -103,7 +103,7 @@
 {{- define "meshgate.reconcilerRulesByScope" -}}
 {{- $clusterScoped := list "clusternetworkpolicies" "clustertrustbundles" "customresourcedefinitions" "gatewayclasses" "ingressclasses" "namespaces" "nodes" "tokenreviews" "xmeshes" }}
 {{- /* docs/guides/namespaces.md says why. */}}
-{{- $readEverywhere := list "authorizationpolicies" "networkpolicies" "pods" }}
+{{- $readEverywhere := list "authorizationpolicies" "egresspolicies" "networkpolicies" "pods" }}
 {{- if .Values.ambient.enabled }}
 {{- $readEverywhere = concat $readEverywhere (list "endpointslices" "services") }}
 {{- end }}

@@ -1,6 +1,6 @@
 {{- /* The CRDs are templates, because Helm never upgrades the files of a crds/ folder. */}}
 {{- if .Values.crds.install }}
-{{- $paths := list "files/crd-authorization.yaml" "files/crd-route-policy.yaml" }}
+{{- $paths := list "files/crd-authorization.yaml" "files/crd-egress-policy.yaml" "files/crd-route-policy.yaml" }}
 {{- /* Helm would refuse the whole release over a CRD of another owner. NOTES.txt says how to claim it. */}}
 {{- if not (include "meshgate.claimCrd" .) }}
 {{- $paths = append $paths "files/crd-parameters.yaml" }}

@@ -10,7 +10,7 @@ metadata:
   {{- include "meshgate.labelsAndAnnotations" (dict "root" . "labels" $view) | nindent 2 }}
 rules:
 - apiGroups: [meshgate.dev]
-  resources: [authorizationpolicies, gatewayparameters, routepolicies]
+  resources: [authorizationpolicies, egresspolicies, gatewayparameters, routepolicies]
   verbs: [get, list, watch]
 ---
 apiVersion: rbac.authorization.k8s.io/v1
@@ -20,6 +20,6 @@ metadata:
   {{- include "meshgate.labelsAndAnnotations" (dict "root" . "labels" $edit) | nindent 2 }}
 rules:
 - apiGroups: [meshgate.dev]
-  resources: [authorizationpolicies, routepolicies]
+  resources: [authorizationpolicies, egresspolicies, routepolicies]
   verbs: [create, delete, deletecollection, patch, update]
 {{- end }}

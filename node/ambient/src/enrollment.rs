@@ -69,7 +69,8 @@ mod tests {
     #[test]
     fn a_pods_own_mode_wins_over_that_of_its_namespace() {
         let strict = Some(PodRules { strict: true, ..PodRules::default() });
-        let shop = NamespaceModes { mode: Mode::Permissive, starting: [("job".to_owned(), Mode::Off)].into() };
+        let shop =
+            NamespaceModes { mode: Mode::Permissive, starting: [("job".to_owned(), Mode::Off)].into(), egress: None };
         let state = State {
             pods: [("web/db".to_owned(), DesiredPod { rules: strict, ..DesiredPod::default() })].into(),
             namespaces: [("shop".to_owned(), shop)].into(),

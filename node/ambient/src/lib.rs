@@ -7,6 +7,7 @@ pub mod cni;
 pub mod enrollment;
 mod frame;
 pub mod helper;
+mod lookups;
 pub mod netlink;
 pub mod network;
 pub mod node_status;

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use meshgate_core::snapshot::MeshMode;
+use meshgate_core::table::{ClusterServers, EgressMode};
 use rustix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};
 
@@ -136,6 +137,15 @@ pub(crate) struct State {
     pub remote_pods: Vec<IpAddr>,
     /// What no pod captures.
     pub excluded: Vec<Exclusion>,
+    /// What the pods with an [`EgressMode`] reach without the peer.
+    pub servers: ClusterServers,
+}
+
+impl State {
+    /// The mode of a pod, given by its [`pod_name`], whose labels are not known yet.
+    pub(crate) fn starting_egress(&self, pod: &str) -> Option<EgressMode> {
+        self.namespaces.get(pod.split_once('/')?.0)?.egress
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -150,6 +160,9 @@ pub(crate) struct DesiredPod {
     pub provisional: bool,
     /// What this pod does not capture.
     pub excluded: Vec<Exclusion>,
+    /// Set if an EgressPolicy selects the pod, or may select a provisional one. A helper of 0.3.0 drops it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub egress: Option<EgressMode>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -158,6 +171,9 @@ pub(crate) struct NamespaceModes {
     pub mode: Mode,
     /// Pods without an address whose mode differs, by name.
     pub starting: BTreeMap<String, Mode>,
+    /// The mode of a pod whose labels are not known yet.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub egress: Option<EgressMode>,
 }
 
 /// A [`MeshMode`]. One from a later version counts as strict.
@@ -205,6 +221,8 @@ pub(crate) struct Report {
     pub sandboxes: Option<BTreeMap<String, SandboxReport>>,
     /// `None` from a helper of 0.2.0.
     pub node: Option<NodeStatus>,
+    /// False from a helper of 0.3.0 or earlier, which ignores [`DesiredPod::egress`].
+    pub knows_egress: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

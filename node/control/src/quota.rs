@@ -196,6 +196,7 @@ impl QuotaClass {
         match key.kind {
             Kind::NetworkPolicy
             | Kind::CLUSTER_NETWORK_POLICY
+            | Kind::EGRESS_POLICY
             | Kind::AuthorizationPolicy
             | Kind::RoutePolicy
             | Kind::REMOVED_NODES

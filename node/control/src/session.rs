@@ -3,6 +3,7 @@
 mod closed_routes;
 mod first_read;
 mod replica_progress;
+mod waits;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow};
 use meshgate_api::manifests::Batch;
 use meshgate_core::compile::{AmbientMode, Compilation, Compiler};
-use meshgate_core::object::{Finding, ObjectKind, ObjectRef, Spec};
+use meshgate_core::object::{Finding, ObjectChange, ObjectKind, ObjectRef};
 use meshgate_core::replica::{CommitPace, first_rev};
 use meshgate_core::snapshot::{Key, Kind, SnapshotId, feature};
 use meshgate_runtime::drain::{Drain, Phase};
@@ -22,6 +23,7 @@ use tracing::info;
 use self::closed_routes::ClosedRoutes;
 use self::first_read::{LastReadError, first};
 use self::replica_progress::ReplicaProgress;
+use self::waits::{CATCH_UP, catch_up, wait_for_inputs};
 use super::elect::Term;
 use super::private_keys::PrivateKeys;
 use super::publish::{PendingChange, Publisher, Resources};
@@ -36,7 +38,6 @@ use crate::node_sets::NodeSets;
 use crate::older_versions::rollback::{Marker, NewRestrictions};
 use crate::query::{Query, QueryPacer, QueryView};
 use crate::sleep_board::SleepBoard;
-use crate::source::SourceConfig;
 use crate::status_store::{PassResult, StatusStore};
 use crate::trust::TrustInputs;
 
@@ -67,12 +68,7 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
         source.leave(Batch::default());
         return Ok(());
     };
-    if !source.foreign_policies().is_empty() {
-        catch_up(config, term, CATCH_UP_FOR_ENROLLMENT);
-    } else if batch.changes.iter().any(|(object, _)| object.kind == ObjectKind::RoutePolicy) {
-        catch_up(config, term, CATCH_UP_FOR_KEY_SETS);
-    }
-    wait_for_nodes(config, term, &batch);
+    wait_for_inputs(config, term, source.as_ref(), &batch);
     let held = config.replica.held();
     let rev = first_rev(held.0, config.replica.newest(), desk.last_rev);
     let allocations = merge_allocations(held_allocations(&held.1), source.allocations());
@@ -118,44 +114,6 @@ pub(super) fn lead(config: &ReconcileConfig, term: &Term, desk: &mut LeaderState
     let ended = published.and_then(|()| session.follow(source.as_mut(), &mut desk.waiting, &mut desk.queries, drain));
     source.leave(session.read());
     ended
-}
-
-/// How long a new leader waits for its own replica to have what others announce.
-const CATCH_UP: Duration = Duration::from_secs(1);
-
-/// How much longer it waits if that state may have enrolled namespaces that the source has not recorded yet.
-const CATCH_UP_FOR_ENROLLMENT: Duration = Duration::from_secs(30);
-
-/// How much longer it waits if that state may have key sets, whose providers may be down.
-const CATCH_UP_FOR_KEY_SETS: Duration = Duration::from_secs(10);
-
-/// How long a new leader waits for the list of Nodes.
-const NODES_TIMEOUT: Duration = Duration::from_secs(30);
-
-/// Poll interval during those waits.
-const CATCH_UP_POLL: Duration = Duration::from_millis(5);
-
-/// Waits until the local replica has the newest head that live peers announce, because address allocations and
-/// generations continue from it. The wait is bounded, because announcements are unverified and may be false.
-fn catch_up(config: &ReconcileConfig, term: &Term, within: Duration) {
-    wait_while(term, within, || config.replica.head() < config.replica.newest());
-}
-
-/// Waits for the Nodes if the source has a node selector. A leader without a snapshot would otherwise empty every set.
-fn wait_for_nodes(config: &ReconcileConfig, term: &Term, batch: &Batch) {
-    let mut objects = batch.changes.iter().filter_map(|(_, object)| object.as_ref());
-    if let SourceConfig::Kubernetes(source) = &config.source
-        && objects.any(|it| matches!(&it.spec, Spec::GatewayParameters(spec) if spec.node_selector.is_some()))
-    {
-        wait_while(term, NODES_TIMEOUT, || source.view().nodes().is_none());
-    }
-}
-
-fn wait_while(term: &Term, within: Duration, is_waiting: impl Fn() -> bool) {
-    let give_up = Instant::now() + within;
-    while is_waiting() && term.holds() && Instant::now() < give_up {
-        std::thread::sleep(CATCH_UP_POLL);
-    }
 }
 
 struct LeaderSession<'a> {
@@ -225,7 +183,7 @@ impl LeaderSession<'_> {
                 || self.key_sets.has_changes()
                 || self.sleep.has_changes()
                 || self.update_claims()
-                || self.update_surroundings(source)
+                || self.update_surroundings(source, &[])
             {
                 source.read_changes()
             } else {
@@ -280,9 +238,10 @@ impl LeaderSession<'_> {
         let has_revocation_lists =
             self.compiler.gateways_have_revocation_lists() || self.last_good.has_revocation_lists();
         // An older leader would keep the namespaces enrolled, and publish none of these policies.
-        let has_cluster_policies =
-            self.compiler.publishes_cluster_policies() && !self.compiler.enrolled_namespaces().is_empty();
-        if has_revocation_lists || has_cluster_policies {
+        let has_later_policies = (self.compiler.publishes_cluster_policies()
+            || self.compiler.publishes_egress_policies())
+            && !self.compiler.enrolled_namespaces().is_empty();
+        if has_revocation_lists || has_later_policies {
             Marker::EdgeConditions
         } else if self.node_sets.excludes_older_leaders() {
             Marker::AccessRules
@@ -307,7 +266,7 @@ impl LeaderSession<'_> {
         if self.compiler.may_enroll_namespace(&changes) {
             source.check_foreign_policies();
         }
-        let is_outdated = self.update_surroundings(source) || !key_sets.is_empty() || problems.is_some();
+        let is_outdated = self.update_surroundings(source, &changes) || !key_sets.is_empty() || problems.is_some();
         if let Some(problems) = problems {
             self.compiler.set_key_problems(problems);
         }
@@ -386,15 +345,23 @@ impl LeaderSession<'_> {
         reasons.into_iter().find_map(|(holds, why)| holds.then_some(why))
     }
 
-    /// Tells the compiler what it needs besides the objects. Returns whether that requires a new pass.
-    fn update_surroundings(&mut self, source: &dyn ObjectSource) -> bool {
+    /// Tells the compiler what it needs besides the objects and their `changes`. Returns whether that requires a new pass.
+    fn update_surroundings(&mut self, source: &dyn ObjectSource, changes: &[ObjectChange]) -> bool {
         let mut policies = source.foreign_policies();
         policies.has_older_peers = (policies.known_with_older_peers.is_some()
             || self.compiler.publishes_cluster_policies())
             && !self.config.replica.peers_without(feature::CLUSTER_NETWORK_POLICIES).is_empty();
         let has_other_policies = self.compiler.set_foreign_policies(policies);
         let has_other_nodes = self.node_sets.refresh();
-        self.update_older_peers() || has_other_policies || has_other_nodes
+        let has_egress_policies = self.compiler.publishes_egress_policies()
+            || changes.iter().any(|(object, _)| object.kind == ObjectKind::EgressPolicy);
+        let without_egress = if has_egress_policies {
+            self.config.replica.peers_without(feature::EGRESS_POLICIES)
+        } else {
+            BTreeSet::new()
+        };
+        let has_other_peers = self.compiler.set_peers_without_egress(without_egress);
+        self.update_older_peers() || has_other_policies || has_other_nodes || has_other_peers
     }
 
     /// Tells the compiler whether there are older peers. Returns whether that requires a new pass.

@@ -464,6 +464,7 @@ const COMPILED: &[(ObjectKind, Kind)] = &[
     (ObjectKind::Pod, Kind::Workload),
     (ObjectKind::NetworkPolicy, Kind::NetworkPolicy),
     (ObjectKind::ClusterNetworkPolicy, Kind::CLUSTER_NETWORK_POLICY),
+    (ObjectKind::EgressPolicy, Kind::EGRESS_POLICY),
     (ObjectKind::AuthorizationPolicy, Kind::AuthorizationPolicy),
     (ObjectKind::RoutePolicy, Kind::RoutePolicy),
 ];

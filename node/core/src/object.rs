@@ -33,7 +33,9 @@ pub use kind::ObjectKind;
 pub use labels::ObjectLabels;
 pub use name::{Meta, ObjectRef};
 pub use parameters::{GatewayParameters, IngressParameters};
-pub use policy::{AuthorizationPolicy, BasicAuthPolicy, ClientId, OidcPolicy, RoutePolicy, TargetSelector};
+pub use policy::{
+    AuthorizationPolicy, BasicAuthPolicy, ClientId, EgressPolicy, OidcPolicy, RoutePolicy, TargetSelector,
+};
 pub(crate) use references::REFERENCED_KINDS;
 pub use service::{Pod, Service};
 pub use spec::{Object, ObjectChange, ObjectRejection, RejectionChange, Spec};

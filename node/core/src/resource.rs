@@ -7,6 +7,7 @@
 
 mod cluster;
 mod cluster_policy;
+mod egress_policy;
 mod frontend;
 mod gateway;
 mod picker;
@@ -17,6 +18,7 @@ use std::sync::Arc;
 
 pub use cluster::{AddressPlan, Node, Pod, Service};
 pub use cluster_policy::{ClusterNetworkPolicy, ClusterRule, RuleAction, Tier};
+pub use egress_policy::{EgressPolicy, EgressRule};
 pub use gateway::{Gateway, GatewayOptions, Route};
 pub use picker::EndpointPicker;
 pub(crate) use picker::failure_mode;
@@ -76,6 +78,8 @@ pub enum Resource {
     RemovedNodes(Vec<RemovedNode>),
     /// For [`Kind::CLUSTER_NETWORK_POLICY`].
     ClusterNetworkPolicy(Arc<ClusterNetworkPolicy>),
+    /// For [`Kind::EGRESS_POLICY`].
+    EgressPolicy(Arc<EgressPolicy>),
     /// For a kind of a later version.
     Unknown,
 }

@@ -6,6 +6,7 @@
 
 pub mod chunked_body;
 pub mod client_hello;
+pub mod dns_response;
 pub mod gossip;
 pub mod http2_paths;
 pub mod http_request;

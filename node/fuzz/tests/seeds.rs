@@ -18,6 +18,7 @@ macro_rules! replay {
 replay!(
     chunked_body,
     client_hello,
+    dns_response,
     gossip,
     http2_paths,
     http_request,

@@ -112,7 +112,8 @@ pub(super) async fn build(
     };
     base.maintain_membership(&cluster, &mesh.replica, leader.clone(), tasks).await?;
     let readiness = base.readiness(started, &mesh.replica, data.live.clone(), members.clone());
-    let publisher = base.metadata_publisher(cluster, &mesh.replica, leader.clone(), Arc::clone(&readiness), data.pods);
+    let pods = data.pods.clone();
+    let publisher = base.metadata_publisher(cluster, &mesh.replica, leader.clone(), Arc::clone(&readiness), pods);
     let lead = publisher.lead.clone();
     tasks.spawn_ok("facts", publisher.run());
     let context = AdminContext {
@@ -132,7 +133,7 @@ pub(super) async fn build(
     base.watch_capacity(Arc::clone(&admin.context), tunnel.metrics().clone(), tasks);
     let issuer = base.ca().map(|ca| (ca, mesh.replica.table));
     mesh.forward.set(forwarded_calls::handler(&admin, issuer, mesh.peer, data.proxy, data.ambient));
-    takeover.start(tasks, Arc::clone(&readiness), drain.clone());
+    takeover.start(tasks, Arc::clone(&readiness), data.pods, drain.clone());
     let health = Health { telemetry: base.telemetry, readiness };
     handles.push(wiring::admin_thread(tasks, admin_sockets, admin, health, drain.clone())?);
     Ok(Threads { handles, edge_done: data.done, tunnel, handover: base.handover, lead })

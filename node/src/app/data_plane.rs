@@ -93,6 +93,7 @@ pub(super) fn start(
         };
         tasks.spawn_ok("connection to the helper", connection.run(base.drain.clone()));
         let follower = follower.excluding(base.options.exclude_outbound.clone(), NameServers::of_system().addresses());
+        let follower = follower.keeping_lookups_in(base.config.run.join("lookups").join(&base.config.node));
         tasks.spawn_ok("enrolled pods", follower.run(deps));
         affinity_file::start(base, &proxy, tasks);
     }

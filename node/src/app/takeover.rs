@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
+use meshgate_ambient::peer::CapturedPods;
 use meshgate_config::{Config, Role};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::handover::{Coordinator, Handover};
@@ -25,6 +26,8 @@ use crate::admin::Readiness;
 const STARTUP_DELAY_WITHOUT_HANDOVER: Duration = Duration::from_secs(45);
 /// How long a takeover waits for private keys. The running process may lack them too.
 const KEY_WAIT: Duration = Duration::from_secs(5);
+/// How long a takeover waits for the queues of pods with an EgressPolicy. The helper may be down for longer.
+const QUEUE_WAIT: Duration = Duration::from_secs(20);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a takeover may take before the log says what it is waiting for.
 const LOG_AFTER: Duration = Duration::from_secs(10);
@@ -65,16 +68,17 @@ impl Takeover {
     }
 
     /// Takes over once this process is ready, and then passes the startup probe.
-    pub(super) fn start(self, tasks: &mut Tasks, readiness: Arc<Ready>, drain: Drain) {
+    pub(super) fn start(self, tasks: &mut Tasks, readiness: Arc<Ready>, pods: CapturedPods, drain: Drain) {
         let Takeover { handover, coordinator, startup, trial } = self;
         if let Some(coordinator) = coordinator {
-            tasks.spawn_ok("handover", coordinator.run(ready(Arc::clone(&readiness), handover.clone()), drain.clone()));
+            let is_ready = ready(Arc::clone(&readiness), pods.clone(), handover.clone());
+            tasks.spawn_ok("handover", coordinator.run(is_ready, drain.clone()));
         }
         // The task owns the lock, so the probe fails again once the shutdown begins.
         tasks.spawn("startup probe", async move {
             let passing = async {
                 handover.active().await;
-                ready(readiness, handover).await;
+                ready(readiness, pods, handover).await;
                 if !trial.is_zero() {
                     info!("serving; the startup probe passes after a trial of {} s", trial.as_secs());
                     tokio::time::sleep(trial).await;
@@ -123,7 +127,7 @@ fn in_use<T>(bound: io::Result<T>) -> bool {
     bound.is_err_and(|error| error.kind() == ErrorKind::AddrInUse)
 }
 
-async fn ready(readiness: Arc<Ready>, handover: Handover) {
+async fn ready(readiness: Arc<Ready>, pods: CapturedPods, handover: Handover) {
     let (since, throttle) = (Instant::now(), LogThrottle::new());
     // A passive process has no gossip, so the readiness check cannot tell that it is behind.
     let behind = || {
@@ -131,7 +135,12 @@ async fn ready(readiness: Arc<Ready>, handover: Handover) {
         let behind = !handover.is_active() && (handover.is_behind() || lacks_key);
         behind.then(|| "the running process has a newer configuration".to_owned())
     };
-    while let Some(reason) = behind().or_else(|| readiness.not_ready()) {
+    let lacks_queues = || {
+        let lacks_queues = !handover.is_active() && pods.lacks_queues() && since.elapsed() < QUEUE_WAIT;
+        lacks_queues
+            .then(|| "the helper has not passed on the DNS responses of the pods with an EgressPolicy".to_owned())
+    };
+    while let Some(reason) = behind().or_else(|| readiness.not_ready()).or_else(lacks_queues) {
         // An active process gives its reason on /readyz.
         if !handover.is_active() && since.elapsed() >= LOG_AFTER && throttle.allow().is_some() {
             warn!("not taking over yet: {reason}");

@@ -6,9 +6,10 @@ use serde_json::Value;
 use crate::page::{Page, assert_same, code_list, root, table};
 
 /// Each CRD, with the page that describes it.
-const MANIFESTS: [(&str, &str); 3] = [
+const MANIFESTS: [(&str, &str); 4] = [
     ("manifests/base/crds.yaml", "crds.md"),
     ("manifests/base/crd-authorization.yaml", "crds.md"),
+    ("manifests/base/crd-egress-policy.yaml", "crds.md"),
     ("manifests/base/crd-route-policy.yaml", "route-policy.md"),
 ];
 

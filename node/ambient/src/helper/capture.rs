@@ -5,11 +5,13 @@ use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, UdpSocket};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use meshgate_core::table::EgressMode;
 use tracing::{debug, warn};
 
 use super::namespace::Namespace;
 use crate::network::{
-    self, Attachment, Exclusion, KernelFeatures, Listeners, Outbound, PORT, PacketQueue, PodRules, Settings,
+    self, Attachment, EgressSettings, Exclusion, KernelFeatures, Listeners, Outbound, PORT, PacketQueue, PodRules,
+    Settings,
 };
 use crate::protocol::{DesiredPod, State};
 
@@ -62,6 +64,9 @@ pub(super) struct Capture {
     /// The pod's addresses in the pod network, once they are published.
     published: Vec<IpAddr>,
     excluded: Vec<Exclusion>,
+    egress: Option<EgressMode>,
+    /// Whether the pod has addresses besides those in the pod network.
+    has_other_addresses: bool,
     /// Whether the listeners cover IPv4 and IPv6.
     families: (bool, bool),
     alive: bool,
@@ -87,6 +92,8 @@ impl Capture {
             features: None,
             published: Vec::new(),
             excluded: Vec::new(),
+            egress: None,
+            has_other_addresses: false,
             families: (false, false),
             alive: false,
             rule_count: 0,
@@ -99,11 +106,13 @@ impl Capture {
     pub(super) fn describe(&mut self, pod: &DesiredPod) {
         self.published.clone_from(&pod.addresses);
         self.excluded.clone_from(&pod.excluded);
+        self.egress = pod.egress;
     }
 
     /// Sets up or maintains capture for a pod with these addresses. A failure is left in `problem`.
     pub(super) fn enroll(&mut self, rules: &PodRules, addresses: &[IpAddr], round: Round<'_>) {
         let wanted = self.settings(rules, addresses, round.state);
+        self.has_other_addresses = addresses.iter().any(|it| !wanted.attachment.addresses.contains(it));
         if self.attempted.as_ref() == Some(&wanted) && !round.periodic {
             return;
         }
@@ -136,7 +145,8 @@ impl Capture {
         }
         let excluded = state.excluded.iter().chain(&self.excluded).cloned().collect();
         let attachment = Attachment { addresses, ..Attachment::default() };
-        Settings { pod: rules.clone(), node, excluded, attachment, queue: None }
+        let egress = self.egress.map(|mode| EgressSettings { mode, servers: state.servers.clone() });
+        Settings { pod: rules.clone(), node, excluded, attachment, egress, queue: None }
     }
 
     /// Completes an attachment that has only its addresses. The pod is looked at again periodically.
@@ -156,7 +166,14 @@ impl Capture {
 
     /// How the captured pod differs from one on the plain network, and why.
     pub(super) fn limitation(&self) -> Option<String> {
-        self.features.filter(|_| self.problem.is_none())?.limitation(&self.group)
+        let features = self.features.filter(|_| self.problem.is_none())?;
+        let of_egress = if self.group.is_err() || !features.log {
+            Some("the hosts of its EgressPolicies match nothing, and its guests are not checked")
+        } else {
+            self.has_other_addresses.then_some("its EgressPolicies do not apply to what leaves by a second interface")
+        };
+        let of_egress = self.egress.and(of_egress).map(str::to_owned);
+        features.limitation(&self.group).into_iter().chain(of_egress).reduce(|first, next| format!("{first}; {next}"))
     }
 
     fn open_queue(&mut self, addresses: &[IpAddr]) -> io::Result<u16> {
@@ -246,7 +263,7 @@ impl Capture {
             Installed::Nothing => {}
             Installed::Until(at) if Instant::now() < at => return Some(at),
             Installed::Rules(ref has) => {
-                let settings = Settings { pod: PodRules::default(), ..Settings::clone(has) };
+                let settings = Settings { pod: PodRules::default(), egress: None, ..Settings::clone(has) };
                 // New connections go plain at once. If this fails, they do once the rules are removed.
                 let _ = namespace.enter(|| self.install(&settings, false, false));
                 self.installed = Installed::Released;

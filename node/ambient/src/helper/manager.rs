@@ -304,7 +304,7 @@ impl Manager {
             pods.insert(name.clone(), report);
         }
         let (sandboxes, node) = (Some(self.sandbox_reports()), Some(self.shared.node_status()));
-        Report { instance: self.instance, pods, fallbacks: self.fallbacks, sandboxes, node }
+        Report { instance: self.instance, pods, fallbacks: self.fallbacks, sandboxes, node, knows_egress: true }
     }
 
     fn not_found(&self, which: &str) -> String {
@@ -336,7 +336,8 @@ impl Manager {
         self.claims.record_claim(&capture.namespace, claim);
         let Some(rules) = rules else { return Ok(None) };
         let known = enrollment.0.pods.get(&pod_name(namespace, name)).cloned().unwrap_or_default();
-        capture.describe(&DesiredPod { addresses: claim.addresses.clone(), ..known });
+        let egress = enrollment.0.starting_egress(&pod_name(namespace, name));
+        capture.describe(&DesiredPod { addresses: claim.addresses.clone(), egress, ..known });
         let round = Round { state: &enrollment.0, alive: self.shared.is_alive(), periodic: true };
         capture.enroll(&rules, &evidence.addresses, round);
         let needs_report = rules.strict && enrollment.0.holds_packets;

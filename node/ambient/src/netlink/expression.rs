@@ -228,7 +228,12 @@ impl Rule {
 
     /// `iif lo`.
     pub fn arrives_on_loopback(self) -> Self {
-        self.load_meta(MetaKeys::Iif).equals(&LO.to_ne_bytes())
+        self.arrives_on(LO)
+    }
+
+    /// `iif INDEX`.
+    pub(crate) fn arrives_on(self, index: u32) -> Self {
+        self.load_meta(MetaKeys::Iif).equals(&index.to_ne_bytes())
     }
 
     /// `fib saddr type != local`.

@@ -44,6 +44,18 @@ pub struct HeldPacket {
     payload: Vec<u8>,
 }
 
+/// A copy of a packet from the cluster's DNS.
+#[derive(Debug, PartialEq, Eq)]
+pub struct DnsPacket {
+    /// The server's end, and the client's.
+    pub(crate) ends: [SocketAddr; 2],
+    /// `None` for UDP.
+    pub(crate) tcp: Option<TcpHeader>,
+    pub(crate) payload: Vec<u8>,
+    /// Whether the kernel has copied only its start.
+    pub(crate) is_cut: bool,
+}
+
 impl HeldPacket {
     pub(super) fn parse(bytes: &[u8], direction: Direction) -> Option<HeldPacket> {
         // An ICMP error quotes only the start of a packet.
@@ -71,6 +83,10 @@ impl HeldPacket {
             tcp: packet.transport?.tcp().map(|header| TcpHeader { urg: false, ..header }),
             payload: packet.payload.slice().to_vec(),
         })
+    }
+
+    pub(super) fn into_dns(self, is_cut: bool) -> DnsPacket {
+        DnsPacket { ends: [self.source, self.destination], tcp: self.tcp, payload: self.payload, is_cut }
     }
 
     /// Whether it is a UDP datagram.

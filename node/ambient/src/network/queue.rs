@@ -22,14 +22,14 @@ use socket2::{Domain, Protocol, Socket, Type};
 
 use super::datagram::{self, FlowEnds};
 use super::marks::{CAPTURED, INBOUND, PASS, RELEASE};
-use super::packet::{Direction, HeldPacket, encode_empty, encode_port_unreachable, parse_port_unreachable};
+use super::packet::{Direction, DnsPacket, HeldPacket, encode_empty, encode_port_unreachable, parse_port_unreachable};
 use super::sockets::{LISTENERS, open_raw, open_raw_udp};
 use super::steering::Steering;
 use crate::netlink::attribute::Attribute::{Bytes, Number};
 use crate::netlink::{exchange_on, message};
 
 /// The NFLOG groups to choose from. A group has one socket, and a peer may still hold that of an earlier helper.
-const GROUPS: Range<u16> = 15_001..15_017;
+pub(super) const GROUPS: Range<u16> = 15_001..15_017;
 
 /// The bytes that may wait in the kernel, which is a few thousand SYNs.
 const BUFFER: usize = 2 * 1024 * 1024;
@@ -46,6 +46,8 @@ pub(super) const SERVER_SAMPLE: &CStr = c"server";
 pub(super) const GUEST_CAPTURED: &CStr = c"guest";
 /// The log prefix of a segment that is refused.
 pub(super) const REFUSED: &CStr = c"refused";
+/// The log prefix of a copy of a packet from the cluster's DNS.
+pub(super) const DNS_RESPONSE: &CStr = c"dns";
 
 /// What a pod's rules tell the peer.
 #[derive(Debug)]
@@ -63,6 +65,8 @@ pub enum Logged {
     PortClosed(FlowEnds),
     /// The queue has no more datagrams of this guest's flow. The listener gets the rest.
     GuestCaptured(FlowEnds),
+    /// A response of the cluster's DNS, or a part of one. The pod gets it without a verdict.
+    DnsResponse(Box<DnsPacket>),
 }
 
 /// The sockets that get a pod's held packets and send the verdicts. They are nonblocking.
@@ -140,12 +144,25 @@ impl PacketQueue {
     /// # Errors
     /// `WouldBlock` if the queue is empty.
     pub fn receive(&self) -> io::Result<Option<Logged>> {
-        let mut buffer = [MaybeUninit::<u8>::uninit(); MAX_MESSAGE];
-        match recv(&self.log, &mut buffer, RecvFlags::empty()) {
-            Ok(((message, _), _)) => Ok(parse(message)),
+        match self.read(RecvFlags::empty()) {
             Err(Errno::NOBUFS) => Ok(None),
-            Err(error) => Err(error.into()),
+            logged => Ok(logged?),
         }
+    }
+
+    /// Returns the next packet, and leaves it in the queue. `NOBUFS` reports, once, that packets did not fit.
+    pub(crate) fn peek(&self) -> Result<Option<Logged>, Errno> {
+        self.read(RecvFlags::PEEK)
+    }
+
+    /// Whether no packet waits.
+    pub fn is_empty(&self) -> bool {
+        matches!(recv(&self.log, &mut [0_u8; 1], RecvFlags::PEEK), Err(Errno::AGAIN))
+    }
+
+    fn read(&self, flags: RecvFlags) -> Result<Option<Logged>, Errno> {
+        let mut buffer = [MaybeUninit::<u8>::uninit(); MAX_MESSAGE];
+        recv(&self.log, &mut buffer, flags).map(|((message, _), _)| parse(message))
     }
 
     /// Claims a packet for the mesh. A SYN reaches the pod's listener, and an open connection is reset.
@@ -289,6 +306,9 @@ fn parse(message: &[u8]) -> Option<Logged> {
             Some(Logged::GuestCaptured(FlowEnds::new(packet.source, packet.destination)))
         }
         Some(prefix) if prefix == REFUSED.to_bytes_with_nul() => Some(Logged::Refused(Box::new(packet))),
+        Some(prefix) if prefix == DNS_RESPONSE.to_bytes_with_nul() => {
+            Some(Logged::DnsResponse(Box::new(packet.into_dns(bytes.len() >= MAX_COPIED))))
+        }
         _ => (bytes.len() < MAX_COPIED).then(|| Logged::Held(Box::new(packet))),
     }
 }

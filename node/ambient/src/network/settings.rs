@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::ops::RangeInclusive;
 
+use meshgate_core::table::{ClusterServers, EgressMode};
 use serde::{Deserialize, Serialize};
 
 /// The settings of one pod.
@@ -51,6 +52,13 @@ pub(crate) struct Attachment {
     pub has_own_rules: bool,
 }
 
+/// The settings of a pod that an EgressPolicy selects.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct EgressSettings {
+    pub mode: EgressMode,
+    pub servers: ClusterServers,
+}
+
 /// All inputs of a pod's rules.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Settings {
@@ -58,6 +66,7 @@ pub(crate) struct Settings {
     pub node: NodeRules,
     pub excluded: Vec<Exclusion>,
     pub attachment: Attachment,
+    pub egress: Option<EgressSettings>,
     /// The NFLOG group of the pod's packet queue. Without one, no packet is held.
     pub queue: Option<u16>,
 }

@@ -27,7 +27,11 @@ impl Desired {
     /// Completes `local`, which is the table's [`local_state`]. If the result is unchanged, it is the allocation of
     /// `previous`, and the namespaces are neither visited nor compared.
     pub(super) fn new(table: Arc<Table>, local: State, previous: Option<Desired>) -> Desired {
-        let is_current = |it: &Desired| table.has_namespace_meshes_of(&it.table) && has_local_state(&it.state, &local);
+        let is_current = |it: &Desired| {
+            table.has_namespace_meshes_of(&it.table)
+                && table.has_egress_policies_of(&it.table)
+                && has_local_state(&it.state, &local)
+        };
         let state = match previous.filter(is_current) {
             Some(previous) => previous.state,
             None => Arc::new(State { namespaces: namespaces(&table), ..local }),
@@ -37,18 +41,20 @@ impl Desired {
 }
 
 fn has_local_state(state: &State, local: &State) -> bool {
-    let State { node, pods, namespaces: _, holds_packets, remote_pods, excluded } = local;
+    let State { node, pods, namespaces: _, holds_packets, remote_pods, excluded, servers } = local;
     state.node == *node
         && state.pods == *pods
         && state.holds_packets == *holds_packets
         && state.remote_pods == *remote_pods
         && state.excluded == *excluded
+        && state.servers == *servers
 }
 
 fn namespaces(table: &Table) -> BTreeMap<String, NamespaceModes> {
     let modes = |(namespace, NamespaceMesh { mode, starting }): (String, NamespaceMesh)| {
         let starting = starting.into_iter().map(|(pod, mode)| (pod, mode.into())).collect();
-        (namespace, NamespaceModes { mode: mode.into(), starting })
+        let egress = table.egress_mode_in(&namespace);
+        (namespace, NamespaceModes { mode: mode.into(), starting, egress })
     };
     table.namespace_meshes().into_iter().map(modes).collect()
 }
@@ -68,6 +74,7 @@ pub(super) fn local_state(table: &Table, node: &str, node_addresses: &[IpAddr], 
             provisional: false,
             rules: rules(&pod.mesh),
             excluded: table.exclusions_of(key).iter().map(exclusion).collect(),
+            egress: table.egress_of(&key.namespace, &pod.labels).map(|policies| policies.mode()),
         };
         (pod_name(&key.namespace, &key.name), desired)
     };
@@ -79,15 +86,23 @@ pub(super) fn local_state(table: &Table, node: &str, node_addresses: &[IpAddr], 
         holds_packets: true,
         remote_pods: pods.enrolled_addresses_beyond(node),
         excluded: exclusions.configured.iter().chain(&plan.excluded).map(exclusion).collect(),
+        servers: table.cluster_servers(&exclusions.name_servers),
     }
 }
 
 fn exclusion(excluded: &OutboundExclusion) -> Exclusion {
-    let protocol = excluded.transport.map(|transport| match transport {
+    Exclusion {
+        range: excluded.range,
+        ports: excluded.ports.clone(),
+        protocol: excluded.transport.map(protocol_number),
+    }
+}
+
+pub(super) fn protocol_number(transport: Transport) -> i32 {
+    match transport {
         Transport::Tcp => libc::IPPROTO_TCP,
         Transport::Udp => libc::IPPROTO_UDP,
-    });
-    Exclusion { range: excluded.range, ports: excluded.ports.clone(), protocol }
+    }
 }
 
 fn rules(mesh: &PodMesh) -> Option<PodRules> {

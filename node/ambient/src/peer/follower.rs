@@ -1,6 +1,7 @@
 //! The task that follows the table and the helper's reports, and sends heartbeats.
 
 use std::net::IpAddr;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -65,8 +66,16 @@ impl Follower {
         Follower { exclusions: desired::NodeExclusions { configured, name_servers }, ..self }
     }
 
+    /// Keeps the lookups of the pods with an EgressPolicy in a folder, for the node's next process.
+    #[must_use]
+    pub fn keeping_lookups_in(mut self, folder: PathBuf) -> Follower {
+        self.roster.lookups.folder = Some(folder);
+        self
+    }
+
     /// Runs until the end of the drain.
     pub async fn run(mut self, mut deps: FollowerDeps) {
+        self.roster.lookups.table = Arc::clone(&deps.table);
         let mut beat = interval(HEARTBEAT_INTERVAL);
         beat.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let (mut active, mut draining, mut edge_alive) = (false, false, false);
@@ -116,7 +125,7 @@ impl Follower {
             if changed {
                 self.channels.state.send_replace(state.clone());
             }
-            self.roster.update(state.as_deref(), &helper).await;
+            self.roster.update(state.as_ref(), &helper).await;
         }
     }
 }

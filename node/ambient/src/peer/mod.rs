@@ -8,6 +8,7 @@ mod callers;
 mod connection;
 mod desired;
 mod follower;
+mod mesh_scope;
 mod pods;
 mod roster;
 mod spare_sockets;
@@ -19,6 +20,8 @@ pub use affinity::Affinities;
 pub use connection::Connection;
 pub use follower::{Follower, FollowerDeps};
 pub use pods::{CapturedPod, CapturedPods, PodListeners, PodStatus};
+
+pub use crate::lookups::Lookups;
 
 /// Prepares the use of the helper at `socket`. Nothing happens until both tasks run.
 pub fn open(socket: PathBuf) -> (CapturedPods, Connection, Follower) {

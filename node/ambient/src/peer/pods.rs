@@ -1,18 +1,20 @@
 //! The pods that are captured on this node, as the data path sees them.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{fmt, io};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
-use meshgate_core::snapshot::{Key, MeshMode, Sandbox};
+use meshgate_core::snapshot::{Key, MeshMode, Sandbox, Transport};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::affinity::Affinities;
 use super::connection::Opener;
+use super::mesh_scope::MeshScope;
+use crate::lookups::Lookups;
 use crate::network::{Listeners, PacketQueue, SocketKind};
 use crate::node_status::NodeStatus;
 use crate::protocol::{NamespaceId, Startable};
@@ -49,6 +51,10 @@ pub(super) struct View {
     /// The addresses of the pods that are served provisionally. They are not in `by_address`.
     pub provisional: HashMap<IpAddr, MeshMode>,
     pub sandboxes: HashMap<Key, LocalSandbox>,
+    /// By the addresses of the pods whose rules hold all traffic, because of an EgressPolicy.
+    pub mesh_scopes: HashMap<IpAddr, MeshScope>,
+    /// See [`CapturedPods::lacks_queues`].
+    pub lacks_queues: bool,
     pub node: NodeStatus,
 }
 
@@ -85,6 +91,7 @@ pub struct CapturedPod {
     pub(super) netns: NamespaceId,
     pub(super) opener: Opener,
     pub(super) queue: ArcSwapOption<PacketQueue>,
+    pub(super) lookups: Lookups,
 }
 
 /// The sockets that get a pod's outgoing traffic.
@@ -168,6 +175,16 @@ impl CapturedPods {
         self.0.view.load().provisional.get(&address).copied()
     }
 
+    /// Whether a pod's rules hold its traffic to a destination only because of an EgressPolicy. The mesh does not carry it.
+    pub fn holds_only_for_egress(&self, client: IpAddr, to: SocketAddr, transport: Transport) -> bool {
+        self.0.view.load().mesh_scopes.get(&client).is_some_and(|scope| !scope.contains(to, transport))
+    }
+
+    /// Whether this process is passive, and still needs the queues that have the DNS responses of pods with an EgressPolicy.
+    pub fn lacks_queues(&self) -> bool {
+        self.0.view.load().lacks_queues
+    }
+
     /// The node's sandboxes. `None` while the helper does not report them.
     pub fn sandboxes(&self) -> watch::Receiver<Option<Vec<Sandbox>>> {
         self.0.sandboxes.subscribe()
@@ -238,6 +255,11 @@ impl CapturedPod {
     /// The queue of the pod's held packets, while this process has its listeners. It keeps the pod's namespace alive.
     pub fn queue(&self) -> Option<Arc<PacketQueue>> {
         self.queue.load_full()
+    }
+
+    /// The DNS lookups of the pod, which are recorded while an EgressPolicy selects it.
+    pub fn lookups(&self) -> &Lookups {
+        &self.lookups
     }
 
     /// Gets a new socket in the pod's network namespace from the helper. Any thread may call it.

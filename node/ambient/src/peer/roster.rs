@@ -12,7 +12,9 @@ use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
 
 use super::connection::{Helper, Opener};
+use super::mesh_scope::MeshScope;
 use super::pods::{CapturedPod, CapturedPods, LocalSandbox, PodListeners, PodStatus, View};
+use crate::lookups::LookupStore;
 use crate::network::{Listeners, PacketQueue};
 use crate::node_status::{NodeStatus, PluginState, PluginStatus};
 use crate::protocol::{DesiredPod, NamespaceId, PodReport, Report, SandboxReport, State, Wanted, mode_of};
@@ -23,10 +25,15 @@ const LOG_AFTER: Duration = Duration::from_secs(3);
 const REPORT_AFTER: Duration = Duration::from_secs(15);
 const PENDING: &str = "capture is being set up";
 const PROVISIONAL: &str = "the leader has not published its address yet, so it reaches only what is outside the mesh";
+const OLDER_HELPER: &str =
+    "the helper is too old to enforce its EgressPolicy, so it reaches everything; upgrade the helper";
 
 pub(super) struct Roster {
     published: CapturedPods,
     opener: Opener,
+    pub lookups: LookupStore,
+    /// Whether the folder of the lookups may have the journal of a pod that is gone.
+    has_stale_journals: bool,
     pods: BTreeMap<String, Entry>,
     /// [`CapturedPod::released`] of each pod and namespace that the helper still reports, even if the pod has ended.
     unreleased: BTreeMap<(String, NamespaceId), CancellationToken>,
@@ -43,6 +50,9 @@ struct Entry {
     listeners: Option<((u64, u64), Arc<PodListeners>)>,
     /// Why the last request for listeners failed.
     problem: Option<String>,
+    /// The queue of a pod with an EgressPolicy and its version, while this process has no listeners. If the helper and the
+    /// active process are replaced together, this keeps the DNS responses that neither has read.
+    spare_queue: Option<((u64, u64), Arc<PacketQueue>)>,
 }
 
 impl Entry {
@@ -52,16 +62,33 @@ impl Entry {
         }
         self.pod.queue.store(None);
     }
+
+    fn become_passive(&mut self) {
+        if let (Some((version, _)), Some(queue)) = (&self.listeners, self.pod.queue()) {
+            self.spare_queue = self.pod.lookups.is_recording().then_some((*version, queue));
+        }
+        self.close_listeners();
+    }
 }
 
 impl Roster {
     pub(super) fn new(published: CapturedPods, opener: Opener) -> Roster {
         let (pods, report, troubled) = Default::default();
-        Roster { published, opener, pods, unreleased: BTreeMap::new(), report, fallbacks: 0, troubled }
+        Roster {
+            published,
+            opener,
+            lookups: LookupStore::default(),
+            has_stale_journals: true,
+            pods,
+            unreleased: BTreeMap::new(),
+            report,
+            fallbacks: 0,
+            troubled,
+        }
     }
 
     /// A process without a `state` is passive or has no table. It goes by the report alone, and holds no listeners.
-    pub(super) async fn update(&mut self, state: Option<&State>, helper: &Helper) {
+    pub(super) async fn update(&mut self, state: Option<&Arc<State>>, helper: &Helper) {
         if let Helper::Reported(report) = helper {
             let counted = if report.instance == self.report.instance { self.report.fallbacks } else { 0 };
             self.fallbacks += report.fallbacks.saturating_sub(counted);
@@ -70,11 +97,17 @@ impl Roster {
         let reported = matches!(helper, Helper::Reported(_));
         let sandboxes = self.report.sandboxes.as_ref().filter(|_| reported);
         self.published.publish_sandboxes(sandboxes.map(|all| all.iter().map(|(name, it)| sandbox(name, it)).collect()));
-        self.end_and_add(state, reported);
+        self.end_and_add(state.map(Arc::as_ref), reported);
+        self.maintain_lookups(state.map(Arc::as_ref), reported);
         match state {
             Some(_) if reported => self.fetch_listeners().await,
             Some(_) => {}
-            None => self.pods.values_mut().for_each(Entry::close_listeners),
+            None => {
+                self.pods.values_mut().for_each(Entry::become_passive);
+                if reported {
+                    self.fetch_spare_queues().await;
+                }
+            }
         }
         let view = self.view(state, helper);
         self.log(if state.is_some() { &view.status } else { &[] });
@@ -100,6 +133,7 @@ impl Roster {
             if !stays {
                 pod.ended.cancel();
                 pod.queue.store(None);
+                self.has_stale_journals |= pod.lookups.is_recording();
             }
             stays
         });
@@ -114,6 +148,7 @@ impl Roster {
             if let Some(netns) = now.netns.filter(|_| !self.pods.contains_key(name) && wanted(name, &now.desired)) {
                 let (addresses, opener) = (now.desired.addresses.clone(), self.opener.clone());
                 let pod = CapturedPod {
+                    lookups: self.lookups.open(&key(name), &addresses, netns),
                     key: key(name),
                     addresses,
                     ended: CancellationToken::new(),
@@ -122,8 +157,55 @@ impl Roster {
                     opener,
                     queue: Default::default(),
                 };
-                self.pods.insert(name.clone(), Entry { pod: Arc::new(pod), listeners: None, problem: None });
+                let entry = Entry { pod: Arc::new(pod), listeners: None, problem: None, spare_queue: None };
+                self.pods.insert(name.clone(), entry);
             }
+        }
+    }
+
+    fn maintain_lookups(&mut self, state: Option<&State>, reported: bool) {
+        for (name, entry) in &mut self.pods {
+            let now = self.report.pods.get(name);
+            let desired = state.map_or(now.map(|now| &now.desired), |state| state.pods.get(name));
+            entry.pod.lookups.set_recording(desired.is_some_and(|pod| pod.egress.is_some()));
+            let now = now.filter(|now| reported && now.problem.is_none());
+            let current = now.map(|now| (self.report.instance, now.listeners));
+            if let Some((_, queue)) = entry.spare_queue.take_if(|(version, _)| current.is_some_and(|it| it != *version))
+            {
+                entry.pod.lookups.finish_queue(&queue);
+            }
+        }
+        if let Some(state) = state.filter(|_| reported)
+            && std::mem::take(&mut self.has_stale_journals)
+        {
+            self.lookups.remove_unless(|address| state.pods.values().any(|pod| pod.addresses.contains(&address)));
+        }
+    }
+
+    async fn fetch_spare_queues(&mut self) {
+        for (name, entry) in &mut self.pods {
+            let lacks_queue = entry.spare_queue.is_none() && entry.pod.lookups.is_recording();
+            let Some(now) = self.report.pods.get(name).filter(|now| lacks_queue && now.problem.is_none()) else {
+                continue;
+            };
+            match queue_of(&entry.pod, now).await {
+                Ok(queue) => entry.spare_queue = queue.map(|it| ((self.report.instance, now.listeners), Arc::new(it))),
+                Err(error) if error.kind() == io::ErrorKind::TimedOut => return,
+                // The next update asks again.
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Whether a passive process would lose DNS responses if it took over now.
+    fn lacks_spare_queues(&self, helper: &Helper) -> bool {
+        let lacks_queue = |(name, entry): (&String, &Entry)| {
+            let has_one = self.report.pods.get(name).is_some_and(|now| now.has_queue);
+            has_one && entry.spare_queue.is_none() && entry.pod.lookups.is_recording()
+        };
+        match helper {
+            Helper::Reported(_) => self.pods.iter().any(lacks_queue),
+            Helper::Awaited | Helper::Unreachable(_) => self.lookups.has_journals(),
         }
     }
 
@@ -137,7 +219,9 @@ impl Roster {
             match tokio::try_join!(listeners_of(&entry.pod), queue_of(&entry.pod, now)) {
                 Ok((listeners, queue)) => {
                     entry.listeners.iter().for_each(|(_, replaced)| replaced.sockets.retire(&listeners.sockets));
+                    entry.pod.queue().inspect(|replaced| entry.pod.lookups.finish_queue(replaced));
                     entry.close_listeners();
+                    entry.spare_queue = None;
                     entry.pod.queue.store(queue.map(Arc::new));
                     (entry.listeners, entry.problem) = (Some((version, Arc::new(listeners))), None);
                 }
@@ -151,8 +235,9 @@ impl Roster {
         }
     }
 
-    fn view(&self, state: Option<&State>, helper: &Helper) -> View {
+    fn view(&self, state: Option<&Arc<State>>, helper: &Helper) -> View {
         let mut view = View { fallbacks: self.fallbacks, node: node_status(helper), ..View::default() };
+        view.lacks_queues = state.is_none() && self.lacks_spare_queues(helper);
         for Entry { pod, .. } in self.pods.values() {
             view.by_address.extend(pod.addresses.iter().map(|address| (*address, Arc::clone(pod))));
         }
@@ -177,7 +262,12 @@ impl Roster {
                 view.by_address.remove(address);
                 view.provisional.insert(*address, mode_of(desired.rules.as_ref()));
             }
-            let problem = failure.cloned().or_else(|| (!in_place).then(|| PENDING.to_owned()));
+            if let Some(state) = state.filter(|_| desired.egress.is_some()) {
+                let scope = MeshScope { state: Arc::clone(state), excluded: desired.excluded.clone() };
+                view.mesh_scopes.extend(desired.addresses.iter().map(|address| (*address, scope.clone())));
+            }
+            let waits_for = if self.has_dropped_egress(name, desired) { OLDER_HELPER } else { PENDING };
+            let problem = failure.cloned().or_else(|| (!in_place).then(|| waits_for.to_owned()));
             let problem = problem.or_else(|| desired.provisional.then(|| PROVISIONAL.to_owned()));
             view.status.push(PodStatus { pod: key(name), mode: mode_of(desired.rules.as_ref()), problem });
         }
@@ -187,6 +277,11 @@ impl Roster {
             view.sandboxes.insert(key(name), local);
         }
         view
+    }
+
+    /// Whether the helper ignores a pod's EgressPolicies.
+    fn has_dropped_egress(&self, name: &str, desired: &DesiredPod) -> bool {
+        desired.egress.is_some() && !self.report.knows_egress && self.report.pods.contains_key(name)
     }
 
     fn serves(&self, name: &str, sandbox: &SandboxReport, state: &State) -> bool {
@@ -285,10 +380,10 @@ mod tests {
 
     const ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(10, 0, 0, 1));
 
-    fn state(enrolled: bool) -> State {
+    fn state(enrolled: bool) -> Arc<State> {
         let pod =
             DesiredPod { addresses: vec![ADDRESS], rules: enrolled.then(PodRules::default), ..DesiredPod::default() };
-        State { pods: [("shop/cart".to_owned(), pod)].into(), ..State::default() }
+        Arc::new(State { pods: [("shop/cart".to_owned(), pod)].into(), ..State::default() })
     }
 
     fn reported(instance: u64, netns: u64, problem: Option<&str>) -> Helper {
@@ -300,6 +395,7 @@ mod tests {
             pods: [("shop/cart".to_owned(), pod)].into(),
             fallbacks: 3,
             sandboxes: None,
+            knows_egress: false,
         }))
     }
 

@@ -18,6 +18,7 @@ pub(super) fn with_starting_pods(mut state: Arc<State>, report: &Report) -> Arc<
                 addresses: sandbox.addresses.clone(),
                 rules: sandbox.starting.clone(),
                 provisional: true,
+                egress: state.starting_egress(name),
                 ..known.cloned().unwrap_or_default()
             };
             Arc::make_mut(&mut state).pods.insert(name.clone(), pod);

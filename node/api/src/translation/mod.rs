@@ -16,6 +16,7 @@ mod config_map;
 mod confinement;
 mod cors;
 pub(crate) mod duration;
+mod egress_policy;
 mod exposure;
 mod external_auth;
 mod filters;
@@ -285,6 +286,7 @@ fn spec(kind: ObjectKind, value: Value, check: &mut Checker, key: Option<&mut Op
             Spec::ClusterNetworkPolicy(cluster_network_policy::policy(value, check).into())
         }
         ObjectKind::AuthorizationPolicy => Spec::AuthorizationPolicy(authorization::policy(value, check)),
+        ObjectKind::EgressPolicy => Spec::EgressPolicy(egress_policy::policy(value, check)),
         ObjectKind::RoutePolicy => Spec::RoutePolicy(Box::new(route_policy::policy(&value, check))),
         ObjectKind::InferencePool => Spec::InferencePool(inference_pool::pool(decode(value, check)?, check).into()),
         ObjectKind::XBackend => Spec::XBackend(xbackend::backend(decode(value, check)?, check).into()),

@@ -21,6 +21,9 @@ const CLUSTER_POLICY_FIELDS: &str = "tier priority subject ingress egress name a
     networks nodes domainNames namespaceSelector podSelector tcp udp sctp destinationNamedPort destinationPort number \
     range start end";
 
+/// The fields of EgressPolicy, for suggestions.
+const EGRESS_POLICY_FIELDS: &str = "podSelector allow hosts networks ports";
+
 /// The fields of NetworkPolicy and AuthorizationPolicy, for suggestions.
 const POLICY_FIELDS: &str = "podSelector policyTypes ingress egress from to ports namespaceSelector ipBlock cidr except \
     protocol port endPort targetRefs action rules group kind name selector sources networkAttributes httpAttributes \
@@ -88,8 +91,11 @@ struct Port {
 
 /// Reports an error for each unknown field.
 pub(super) fn reject_unknown_fields(at: &str, rest: &UnknownFields, check: &mut Checker) {
-    let fields =
-        if check.kind() == Some(ObjectKind::ClusterNetworkPolicy) { CLUSTER_POLICY_FIELDS } else { POLICY_FIELDS };
+    let fields = match check.kind() {
+        Some(ObjectKind::ClusterNetworkPolicy) => CLUSTER_POLICY_FIELDS,
+        Some(ObjectKind::EgressPolicy) => EGRESS_POLICY_FIELDS,
+        _ => POLICY_FIELDS,
+    };
     for name in rest.keys() {
         let hint = match spelling::nearest(name, fields.split(' ')) {
             Some(meant) if meant == name => " at this place; check its indentation".to_owned(),

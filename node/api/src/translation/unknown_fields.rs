@@ -103,6 +103,7 @@ fn narrowing(kind: ObjectKind) -> impl Iterator<Item = (&'static str, &'static s
         ObjectKind::AuthorizationPolicy => &[("spec", &["targetRefs", "rules", "action"])],
         ObjectKind::NetworkPolicy => &[("spec", &["podSelector", "policyTypes", "ingress", "egress"])],
         ObjectKind::ClusterNetworkPolicy => &[("spec", &["tier", "priority", "subject", "ingress", "egress"])],
+        ObjectKind::EgressPolicy => &[("spec", &["podSelector", "allow"])],
         ObjectKind::RoutePolicy => &[("spec", &["targetRefs"])],
         ObjectKind::InferencePool => &[("spec", &["endpointPickerRef"])],
         ObjectKind::XBackend => &[("spec", &["tls"]), ("spec.tls.validation", &["subjectAltNames"])],

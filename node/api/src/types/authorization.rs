@@ -1,7 +1,5 @@
 //! meshgate's AuthorizationPolicy, modelled on GEP-3779. A test generates its CRD from these types.
 
-use std::collections::BTreeMap;
-
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::LabelSelector;
 
 use super::lenient::{self, or_default, required_enum};
@@ -9,7 +7,7 @@ use super::lenient::{self, or_default, required_enum};
 use super::route_policy::{MAX_ADDRESS_RANGES, MAX_PATH};
 #[cfg(test)]
 use super::schema::*;
-use super::{Deferred, internal_structs, open_enum, schema_structs};
+use super::{Deferred, internal_structs, open_enum, policy_structs, schema_structs};
 #[cfg(test)]
 use super::{MAX_HEADER_NAME, MAX_HEADER_VALUE, MAX_LABEL, MAX_NAME, METHODS};
 
@@ -17,21 +15,6 @@ pub(crate) const MAX_TARGETS: usize = 16;
 pub(crate) const MAX_RULES: usize = 64;
 /// The most items in each list of a rule.
 pub(crate) const MAX_ITEMS: usize = 64;
-
-/// Declares structs that retain their unknown fields in `rest`, because one might narrow what the known fields allow.
-macro_rules! policy_structs {
-    ($(struct $name:ident { $($fields:tt)* } $(=> $constraints:tt)?)*) => {
-        schema_structs! {$(
-            #[serde(default)]
-            struct $name {
-                $($fields)*
-                #[serde(flatten)]
-                #[cfg_attr(test, schemars(skip))]
-                rest: BTreeMap<String, serde_json::Value>,
-            } $(=> $constraints)?
-        )*}
-    };
-}
 
 internal_structs! {
     struct AuthorizationPolicy {

@@ -8,6 +8,7 @@ pub(crate) mod authorization;
 mod backend_tls;
 mod class;
 mod deferred;
+pub(crate) mod egress_policy;
 pub(crate) mod experimental;
 mod external_auth;
 mod gateway;
@@ -210,7 +211,22 @@ macro_rules! crd_structs {
     };
 }
 
-pub(crate) use {crd_structs, internal_structs, open_enum, resource, schema_structs};
+/// Declares structs that retain their unknown fields in `rest`, because one might narrow what the known fields allow.
+macro_rules! policy_structs {
+    ($(struct $name:ident { $($fields:tt)* } $(=> $constraints:tt)?)*) => {
+        $crate::types::schema_structs! {$(
+            #[serde(default)]
+            struct $name {
+                $($fields)*
+                #[serde(flatten)]
+                #[cfg_attr(test, schemars(skip))]
+                rest: std::collections::BTreeMap<String, serde_json::Value>,
+            } $(=> $constraints)?
+        )*}
+    };
+}
+
+pub(crate) use {crd_structs, internal_structs, open_enum, policy_structs, resource, schema_structs};
 
 #[cfg(test)]
 mod tests {

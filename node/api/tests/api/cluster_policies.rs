@@ -1,67 +1,18 @@
 //! ClusterNetworkPolicies, from their manifests to the verdicts of a table.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use meshgate_api::translation::translate;
-use meshgate_core::compile::{Allocations, AmbientMode, Compiler, ForeignPolicies, Settings};
-use meshgate_core::object::{Finding, ObjectChange, ObjectKind, ObjectRef};
-use meshgate_core::snapshot::{Key, Kind, SnapshotId, Transport};
-use meshgate_core::table::{Flow, Origin, Ruling, Table};
+use meshgate_core::compile::{AmbientMode, ForeignPolicies};
+use meshgate_core::object::{ObjectKind, ObjectRef};
+use meshgate_core::snapshot::{Key, Kind, Transport};
+use meshgate_core::table::{Flow, Origin, Ruling};
 use serde_json::{Value, json};
 
-const CLIENT: &str = "10.0.0.1";
+use crate::compiled::{CLIENT, Mesh, namespace};
+
 const CART: &str = "10.0.0.2:8080";
 const ALLOWED: &str = "allowed";
 
-/// The pod `tools/client` and the pod `shop/cart`, with a compiler and the table that it has published.
-struct Mesh {
-    compiler: Compiler,
-    table: Table,
-    findings: BTreeMap<ObjectRef, Vec<Finding>>,
-}
-
 impl Mesh {
-    fn of(policies: &[Value]) -> Mesh {
-        Mesh::with(AmbientMode::Enabled, policies)
-    }
-
-    fn with(ambient: AmbientMode, objects: &[Value]) -> Mesh {
-        let compiler = Compiler::new(Settings { ambient, ..Settings::default() }, Allocations::new());
-        let mut mesh = Mesh { compiler, table: Table::default(), findings: BTreeMap::new() };
-        mesh.put(&[
-            namespace("tools"),
-            namespace("shop"),
-            pod("tools", "client", CLIENT),
-            pod("shop", "cart", "10.0.0.2"),
-        ]);
-        mesh.put(objects);
-        mesh
-    }
-
-    fn put(&mut self, manifests: &[Value]) {
-        let objects = manifests.iter().map(|manifest| translate(manifest.clone(), "").object.unwrap());
-        self.apply(objects.map(|object| (object.meta.object.clone(), Some(object))).collect());
-    }
-
-    fn delete(&mut self, kind: ObjectKind, namespace: &str, name: &str) {
-        self.apply(vec![(ObjectRef::new(kind, namespace, name), None)]);
-    }
-
-    fn apply(&mut self, changes: Vec<ObjectChange>) {
-        let compiled = self.compiler.compile(changes, Vec::new());
-        self.findings.extend(compiled.findings);
-        let changes =
-            Vec::from_iter(compiled.resources.into_iter().map(|(key, resource)| (key, resource.map(Arc::new))));
-        let (table, held) = self.table.apply(SnapshotId::default(), &changes);
-        assert!(held.is_empty(), "{held:?}");
-        self.table = table;
-    }
-
-    fn codes(&self) -> Vec<&str> {
-        self.findings.values().flatten().map(|finding| finding.code).collect()
-    }
-
     fn verdict_for(&self, origin: Origin<'_>, to: &str, transport: Transport) -> String {
         assert!(self.table.has_policies(matches!(origin, Origin::Client(_))));
         describe(self.table.authorize(&flow(origin, to, transport), None).of_bytes())
@@ -89,18 +40,6 @@ fn describe(ruling: &Ruling) -> String {
             format!("{} by {}", if ruling.is_silent_denial() { "dropped" } else { "refused" }, policy.name)
         }
     }
-}
-
-fn namespace(name: &str) -> Value {
-    json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name, "labels": {"team": name}}})
-}
-
-fn pod(namespace: &str, name: &str, address: &str) -> Value {
-    let container = json!({"name": "app", "ports": [{"name": "web", "containerPort": 8080}]});
-    json!({
-        "apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": namespace, "name": name, "labels": {"app": name}},
-        "spec": {"nodeName": "a", "containers": [container]}, "status": {"phase": "Running", "podIP": address},
-    })
 }
 
 fn team(name: &str) -> Value {
@@ -351,5 +290,89 @@ fn older_peers_are_reported_until_they_are_gone() {
         let class = json!({"controllerName": format!("example.com/{has_older_peers}")});
         mesh.put(&[json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": "GatewayClass", "metadata": {"name": "a"}, "spec": class})]);
         assert_eq!((mesh.codes(), mesh.verdict()), (expected.to_vec(), "dropped by admin".to_owned()));
+    }
+}
+
+/// The Service `shop/cart`, and a route to it from this parent.
+fn routed_cart(parent: Value) -> [Value; 3] {
+    let metadata = json!({"namespace": "shop", "name": "cart", "labels": {"kubernetes.io/service-name": "cart"}});
+    let service =
+        json!({"clusterIP": "10.96.0.9", "selector": {"app": "cart"}, "ports": [{"port": 80, "targetPort": 8080}]});
+    let route = json!({"parentRefs": [parent], "rules": [{"backendRefs": [{"name": "cart", "port": 80}]}]});
+    [
+        json!({"apiVersion": "v1", "kind": "Service", "metadata": metadata, "spec": service}),
+        json!({
+            "apiVersion": "discovery.k8s.io/v1", "kind": "EndpointSlice", "metadata": metadata, "addressType": "IPv4",
+            "ports": [{"port": 8080}], "endpoints": [{"addresses": ["10.0.0.2"], "nodeName": "a"}],
+        }),
+        json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": "HTTPRoute", "metadata": metadata, "spec": route}),
+    ]
+}
+
+#[test]
+fn a_gateway_without_a_network_identity_that_gets_past_a_deny_is_reported() {
+    let api = "gateway.networking.k8s.io/v1";
+    let listener =
+        json!({"name": "http", "port": 80, "protocol": "HTTP", "allowedRoutes": {"namespaces": {"from": "All"}}});
+    let class = json!({"controllerName": "meshgate.dev/gateway-controller"});
+    let mut mesh = Mesh::of(&[
+        json!({"apiVersion": api, "kind": "GatewayClass", "metadata": {"name": "own"}, "spec": class}),
+        json!({
+            "apiVersion": api, "kind": "Gateway", "metadata": {"namespace": "tools", "name": "web"},
+            "spec": {"gatewayClassName": "own", "listeners": [listener]},
+        }),
+        policy("ingress", "deny", "Baseline", 5, &["Deny"]),
+    ]);
+    let is_reported = |mesh: &Mesh| mesh.codes().contains(&"MG0357");
+    assert!(!is_reported(&mesh));
+    mesh.put(&routed_cart(json!({"namespace": "tools", "name": "web"})));
+    let [finding] = &mesh.findings[&ObjectRef::new(ObjectKind::ClusterNetworkPolicy, "", "deny")][..] else { panic!() };
+    assert!(finding.code == "MG0357" && finding.message.contains("tools/web reaches them"), "{finding:?}");
+
+    for (tier, action, expected) in [("Admin", "Accept", false), ("Baseline", "Pass", false), ("Admin", "Pass", true)] {
+        mesh.put(&[policy("ingress", "first", tier, 1, &[action])]);
+        assert_eq!(is_reported(&mesh), expected, "{tier} {action}");
+    }
+    mesh.put(&[network_policy("ingress", true)]);
+    assert!(!is_reported(&mesh), "a NetworkPolicy comes before the Baseline tier");
+    mesh.delete(ObjectKind::NetworkPolicy, "shop", "own");
+    for name in ["shop", "tools"] {
+        mesh.put(&[json!({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": name}})]);
+        assert!(!is_reported(&mesh), "{name} has lost its label");
+        mesh.put(&[namespace(name)]);
+        assert!(is_reported(&mesh), "{name} has its label again");
+    }
+    mesh.delete(ObjectKind::ClusterNetworkPolicy, "", "deny");
+    assert!(!is_reported(&mesh));
+    mesh.put(&[policy("ingress", "deny", "Baseline", 5, &["Deny"])]);
+    assert!(is_reported(&mesh));
+    mesh.delete(ObjectKind::HttpRoute, "shop", "cart");
+    assert!(!is_reported(&mesh));
+}
+
+#[test]
+fn the_way_through_a_mesh_route_has_the_network_policies_of_the_pods() {
+    let mut mesh = Mesh::of(&routed_cart(json!({"group": "", "kind": "Service", "name": "cart"})));
+    let restrictions = |mesh: &Mesh| {
+        let paths = mesh.table.paths_to(&Key::new(Kind::Service, "shop", "cart")).unwrap();
+        paths.into_iter().find(|path| !path.rule.is_empty()).unwrap().restrictions
+    };
+    assert_eq!(restrictions(&mesh), [""; 0]);
+    mesh.put(&[network_policy("ingress", false)]);
+    assert_eq!(restrictions(&mesh), ["NetworkPolicy of the pods"]);
+    mesh.put(&[network_policy("ingress", true)]);
+    assert_eq!(restrictions(&mesh), [""; 0]);
+    mesh.put(&[policy("ingress", "deny", "Admin", 5, &["Deny"])]);
+    assert_eq!(restrictions(&mesh), ["ClusterNetworkPolicy of the pods"]);
+}
+
+#[test]
+fn a_policy_is_listed_only_for_the_namespaces_that_it_selects() {
+    let mesh = Mesh::of(&[policy("ingress", "deny", "Admin", 5, &["Deny"])]);
+    let name = ObjectRef::new(ObjectKind::ClusterNetworkPolicy, "", "deny");
+    for (namespace, expected) in [("shop", true), ("tools", false), ("undeclared", false)] {
+        assert_eq!(mesh.compiler.is_policy_of_namespace(&name, namespace), expected, "{namespace}");
+        let described = mesh.compiler.policies_of(&ObjectRef::new(ObjectKind::Namespace, "", namespace));
+        assert_eq!(described.contains(&name), expected, "{namespace}");
     }
 }

@@ -5,7 +5,9 @@
 mod authorization;
 mod backend_tls;
 mod cluster_policies;
+mod compiled;
 mod directory;
+mod egress_policies;
 mod experimental;
 mod inference_pools;
 mod ingress_nginx;

@@ -53,6 +53,7 @@ impl WatchedKind {
                 | ObjectKind::ServiceImport
                 | ObjectKind::InferencePool
                 | ObjectKind::ClusterNetworkPolicy
+                | ObjectKind::EgressPolicy
         );
         (is_experimental || is_later) && error.contains("is forbidden")
     }
@@ -76,6 +77,7 @@ impl WatchedKind {
             | ObjectKind::TelemetryPolicy
             | ObjectKind::Ingress
             | ObjectKind::Mesh
+            | ObjectKind::EgressPolicy
             | ObjectKind::AuthorizationPolicy => WatchPolicy::Status,
             ObjectKind::ReferenceGrant
             | ObjectKind::ClusterTrustBundle

@@ -95,6 +95,7 @@ kinds! {
     InferencePool: "InferencePool", INFERENCE, ["v1"], "inferencepools", ["infpool"], Namespaced;
     ClusterNetworkPolicy: "ClusterNetworkPolicy", NETWORK_POLICY, ["v1beta1", "v1alpha2"], "clusternetworkpolicies",
         ["cnp"], Cluster;
+    EgressPolicy: "EgressPolicy", MESHGATE, ["v1alpha1"], "egresspolicies", [], Namespaced;
 }
 
 impl ObjectKind {
@@ -136,6 +137,8 @@ impl ObjectKind {
             ObjectKind::Pod | ObjectKind::NetworkPolicy | ObjectKind::AuthorizationPolicy => true,
             // An enrolled pod would reach the pods of an unread Service in plain text.
             ObjectKind::Service | ObjectKind::EndpointSlice => is_ambient,
+            // A pod of any namespace can be enrolled.
+            ObjectKind::EgressPolicy => true,
             _ => !self.is_namespaced(),
         }
     }

@@ -1,6 +1,7 @@
-//! RoutePolicies and AuthorizationPolicies as declared.
+//! RoutePolicies, AuthorizationPolicies and EgressPolicies as declared.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::{Meta, ObjectKind};
@@ -210,4 +211,21 @@ pub enum ClientId {
     Inline(String),
     /// `clientIDRef`.
     Secret(SecretKey),
+}
+
+/// An EgressPolicy.
+#[derive(Clone, Debug, PartialEq)]
+#[non_exhaustive]
+pub struct EgressPolicy {
+    /// The policy as peers evaluate it.
+    pub policy: Arc<resource::EgressPolicy>,
+    /// Why it cannot be enforced as written, in which case it has no rules.
+    pub broken: Option<String>,
+}
+
+impl EgressPolicy {
+    /// A policy from its parts.
+    pub fn new(policy: Arc<resource::EgressPolicy>, broken: Option<String>) -> Self {
+        EgressPolicy { policy, broken }
+    }
 }

@@ -89,6 +89,7 @@ impl Object {
             | Spec::Mesh(_)
             | Spec::NetworkPolicy(_)
             | Spec::ClusterNetworkPolicy(_)
+            | Spec::EgressPolicy(_)
             | Spec::AuthorizationPolicy(_) => Vec::new(),
         }
     }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::{
-    AuthorizationPolicy, ConfigMap, Gateway, GatewayParameters, InferencePool, Ingress, Meta, ObjectRef, Pod, Route,
-    RoutePolicy, Service,
+    AuthorizationPolicy, ConfigMap, EgressPolicy, Gateway, GatewayParameters, InferencePool, Ingress, Meta, ObjectRef,
+    Pod, Route, RoutePolicy, Service,
 };
 use crate::intent::{
     BackendTlsPolicy, BackendTrafficPolicy, Certificate, EndpointSlice, GatewayClass, IngressClass, ListenerSet,
@@ -105,6 +105,8 @@ pub enum Spec {
     InferencePool(Box<InferencePool>),
     /// A ClusterNetworkPolicy, as peers evaluate it.
     ClusterNetworkPolicy(Arc<ClusterNetworkPolicy>),
+    /// An EgressPolicy.
+    EgressPolicy(EgressPolicy),
 }
 
 impl Spec {

@@ -65,6 +65,8 @@ features! {
     pub(crate) ENDPOINT_PICKERS = 79;
     /// ClusterNetworkPolicies.
     pub CLUSTER_NETWORK_POLICIES = 80;
+    /// EgressPolicies.
+    pub EGRESS_POLICIES = 81;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.

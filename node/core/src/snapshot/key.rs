@@ -75,6 +75,8 @@ impl Kind {
     pub const REMOVED_NODES: Kind = Kind::Other(42);
     /// A [`ClusterNetworkPolicy`](crate::resource::ClusterNetworkPolicy). Its namespace is empty.
     pub const CLUSTER_NETWORK_POLICY: Kind = Kind::Other(44);
+    /// An [`EgressPolicy`](crate::resource::EgressPolicy).
+    pub const EGRESS_POLICY: Kind = Kind::Other(45);
 
     /// Whether this version can read resources of this kind.
     pub fn is_known(self) -> bool {
@@ -87,6 +89,7 @@ impl Kind {
                     | Kind::NODE_SET
                     | Kind::REMOVED_NODES
                     | Kind::CLUSTER_NETWORK_POLICY
+                    | Kind::EGRESS_POLICY
             )
     }
 
@@ -188,6 +191,7 @@ impl Kind {
             Kind::NODE_SET => "NodeSet",
             Kind::REMOVED_NODES => "RemovedNodes",
             Kind::CLUSTER_NETWORK_POLICY => "ClusterNetworkPolicy",
+            Kind::EGRESS_POLICY => "EgressPolicy",
             Kind::Other(_) => "Unknown",
         }
     }

@@ -36,6 +36,11 @@ pub(super) const DNS_SERVICES: [(&str, &str); 4] = [
     ("openshift-dns", "dns-default"),
 ];
 
+/// The API server's Service.
+pub(super) fn api_server() -> Key {
+    Key::new(Kind::Service, "default", "kubernetes")
+}
+
 /// The range to capture for an address of a pod or Service.
 pub fn captured_range(address: IpAddr) -> (IpAddr, u8) {
     let holds = |(block, length): &(IpAddr, u8)| network(address, *length) == *block;
@@ -61,7 +66,7 @@ impl Table {
     pub fn capture_scope(&self) -> CaptureScope {
         let ranges: BTreeSet<(IpAddr, u8)> = self.mesh.ranges.iter().map(|(range, _)| *range).collect();
         let is_enrolled = |address: &IpAddr| self.mesh_mode(*address).is_enrolled();
-        let api_server = Key::new(Kind::Service, "default", "kubernetes");
+        let api_server = api_server();
         let addresses = self.services.cluster_ips(&api_server).iter().copied();
         let addresses = addresses.chain(self.services.endpoint_ips(&api_server));
         let mut bypass: BTreeSet<IpAddr> = addresses.filter(|address| !is_enrolled(address)).collect();

@@ -10,7 +10,7 @@ use super::Table;
 use super::ambient::{CaptureScope, DNS_SERVICES};
 use crate::snapshot::{AddressScope, Key, Kind, OutboundExclusion, Transport};
 
-const DNS_PORT: u16 = 53;
+pub(super) const DNS_PORT: u16 = 53;
 /// The most DNS servers that are excluded.
 const MAX_DNS_SERVERS: usize = 128;
 /// The most ranges for exposed addresses. With more addresses the ranges grow, so that none is left out.
@@ -112,16 +112,20 @@ impl Table {
         ports
     }
 
+    /// The Services that may be the cluster's DNS, by their names or by the addresses of a node's name servers.
+    pub(super) fn dns_services(&self, name_servers: &[IpAddr]) -> impl Iterator<Item = Key> {
+        let by_name = DNS_SERVICES.map(|(namespace, name)| Key::new(Kind::Service, namespace, name));
+        by_name.into_iter().chain(name_servers.iter().filter_map(|address| self.mesh.service_with(*address).cloned()))
+    }
+
     /// The name servers, and then the endpoints of the DNS Services, except those that lead to an enrolled pod. With
     /// socket load balancing, a pod's packets have the endpoint's address from the start.
     fn plain_dns_servers(&self, name_servers: &[IpAddr]) -> impl Iterator<Item = SocketAddr> {
-        let by_name = DNS_SERVICES.map(|(namespace, name)| Key::new(Kind::Service, namespace, name));
-        let by_address = name_servers.iter().filter_map(|address| self.mesh.service_with(*address));
         let mut endpoints = BTreeSet::new();
-        for service in by_name.iter().chain(by_address) {
+        for service in self.dns_services(name_servers) {
             let may_be_enrolled = self.mesh.namespaces.get(&service.namespace).is_some();
             let is_decided = |endpoint: &SocketAddr| !may_be_enrolled || self.workload(endpoint.ip()).is_some();
-            let serving = [&self.services, &self.datagrams].map(|index| index.serving(service, DNS_PORT));
+            let serving = [&self.services, &self.datagrams].map(|index| index.serving(&service, DNS_PORT));
             endpoints.extend(serving.iter().flatten().map(|it| it.endpoint.address).filter(is_decided));
         }
         let servers = name_servers.iter().map(|address| SocketAddr::new(*address, DNS_PORT)).chain(endpoints);

@@ -8,6 +8,7 @@ use std::sync::{Arc, OnceLock};
 use super::address_claims::AddressClaims;
 use super::ambient::captured_range;
 use super::capture_plan::ExposedPlan;
+use super::egress::EgressIndex;
 use super::path::Candidate;
 use super::pod_set::Pods;
 use super::policy_set::Policies;
@@ -42,6 +43,7 @@ pub(super) struct Mesh {
     pub(super) policies: Policies,
     /// All policies, including those in audit mode.
     pub(super) audited: Policies,
+    pub(super) egress: EgressIndex,
     /// By Gateway.
     pub(super) network_identities: SharedMap<Key, Arc<NetworkIdentity>>,
     /// The [`Kind::NamespaceMesh`] resources, by namespace.

@@ -11,6 +11,7 @@ mod attachments;
 mod capture_plan;
 mod client;
 mod cluster_policies;
+mod egress;
 mod exposed;
 mod gateway;
 mod head_sizes;
@@ -88,6 +89,7 @@ pub(crate) use applied::PolicyDetails;
 pub use applied::{AppliedPolicies, AppliedPolicy};
 pub use capture_plan::CapturePlan;
 pub use client::{forwarded_tls, public_port, trusted_ranges};
+pub use egress::{ClusterServers, EgressMode, EgressRuling, EgressVerdict, OutsideDestination, PodEgress};
 use gateway::{GatewayEntry, ListenerEntry};
 pub use layer4::Layer4Match;
 use listening::Certificates;
@@ -106,7 +108,9 @@ pub use report::{
     BackendPath, CertificateUse, Forecast, MatchOutcome, PolicyLine, PolicyReport, PossibleReply, Reply,
     RouteExplanation, Sender, ServingEndpoint,
 };
-pub use report::{Branch, DetailedExplanation, Guards, RewrittenRequest, ServedMatch, Trace};
+pub use report::{
+    Branch, DetailedExplanation, EgressReport, EgressRuleLine, Guards, RewrittenRequest, ServedMatch, Trace,
+};
 pub use restricted_pods::ProducerRule;
 use route::CompiledRoute;
 pub use route_policies::PortCheck;

@@ -117,6 +117,8 @@ impl Table {
             | (Kind::AuthorizationPolicy, Some(Resource::AuthorizationPolicy(_)) | None) => {
                 self.mesh.put_policy(key, resource);
             }
+            (Kind::EGRESS_POLICY, Some(Resource::EgressPolicy(policy))) => self.mesh.egress.put(key, Some(policy)),
+            (Kind::EGRESS_POLICY, None) => self.mesh.egress.put(key, None),
             (Kind::NamespaceMesh, Some(Resource::NamespaceMesh(_)) | None) => {
                 self.mesh.namespaces.set(Arc::clone(&key.name), resource.cloned());
             }

@@ -131,9 +131,11 @@ impl Dispatcher {
     /// Hands a pod's held packets to workers whenever this process is the active one. It returns only an error.
     pub(super) async fn read_held(&self, entrance: &Arc<PodEntrance>, queue: &Arc<PacketQueue>) -> io::Result<()> {
         let readiness = watched(queue.as_fd().try_clone_to_owned()?)?;
+        let count_ignored = |reason| self.shared.proxy.metrics.egress.count_ignored_response(reason);
+        let receive = || entrance.pod.lookups().receive(queue, &count_ignored);
         if self.started_alone.is_some_and(|started| started.elapsed() < COLD_START) {
             // Their clients may have given up while no peer ran. The others repeat their packets.
-            for logged in (0..MAX_STALE_PACKETS).map_while(|_| queue.receive().ok()) {
+            for logged in (0..MAX_STALE_PACKETS).map_while(|_| receive().ok()) {
                 // The sender of a refused segment has been reset, and repeats nothing.
                 if let Some(Logged::Refused(packet)) = logged {
                     reset_receiver(queue, &packet);
@@ -143,11 +145,12 @@ impl Dispatcher {
         loop {
             let mut ready = readiness.readable().await?;
             self.shared.handover.becomes(true).await;
-            match queue.receive() {
+            match receive() {
                 Ok(Some(Logged::Held(packet))) if !packet.is_datagram() => {
                     self.hand_over_held(entrance, Box::new(Held { queue: Arc::clone(queue), packet: *packet })).await
                 }
                 Ok(Some(Logged::Refused(packet))) => reset_receiver(queue, &packet),
+                Ok(Some(Logged::DnsResponse(_))) => {}
                 Ok(Some(logged)) => entrance.notify(DatagramEvent::Logged(logged)).await,
                 Ok(None) => count(&self.shared.stats.queue_full),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => ready.clear_ready(),

@@ -1,7 +1,7 @@
 //! Keeps track of a pod's held SYNs, and joins each with the connection that its release opens.
 
-use std::collections::HashMap;
 use std::collections::hash_map::Entry;
+use std::collections::{HashMap, VecDeque};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::Arc;
 
@@ -10,6 +10,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 
 /// The SYNs of one pod that wait for a verdict. Further ones are dropped, and the pod's kernel repeats them.
 const MAX_HELD_SYNS: usize = 1024;
+
+/// The silently denied SYNs of one pod whose repetitions are recognized.
+const MAX_DENIED_SYNS: usize = 256;
 
 /// Identifies a connection. Its source port does not, because NAT may change that on the way to the listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -23,6 +26,8 @@ pub(super) struct HeldSyns {
     /// The entry of an open connection stays, so that a late copy of its SYN is recognized.
     known: Mutex<HashMap<SynId, KnownSyn>>,
     permits: Arc<Semaphore>,
+    /// The oldest first.
+    denied: Mutex<VecDeque<SynId>>,
 }
 
 #[derive(Debug)]
@@ -52,7 +57,7 @@ pub(super) struct HeldSyn {
 
 impl Default for HeldSyns {
     fn default() -> Self {
-        HeldSyns { known: Mutex::default(), permits: Arc::new(Semaphore::new(MAX_HELD_SYNS)) }
+        HeldSyns { known: Mutex::default(), permits: Arc::new(Semaphore::new(MAX_HELD_SYNS)), denied: Mutex::default() }
     }
 }
 
@@ -88,6 +93,19 @@ impl HeldSyn {
         self.all.known.lock().entry(self.id).and_modify(|syn| syn.is_released = true);
     }
 
+    /// Records that a policy denies it silently, so that its sender repeats it. Returns false if it is such a repetition.
+    pub(super) fn mark_denied(&self) -> bool {
+        let mut denied = self.all.denied.lock();
+        let is_first = !denied.contains(&self.id);
+        if is_first {
+            if denied.len() >= MAX_DENIED_SYNS {
+                denied.pop_front();
+            }
+            denied.push_back(self.id);
+        }
+        is_first
+    }
+
     /// Waits for the connection until `given_up`.
     pub(super) async fn accepted(&mut self, given_up: impl Future<Output = ()>) -> Option<TcpStream> {
         let _permit = self.permit.take();
@@ -117,6 +135,15 @@ mod tests {
 
     fn id(sequence: u32) -> SynId {
         SynId { destination: ([10, 0, 0, 1], 80).into(), sequence }
+    }
+
+    #[test]
+    fn a_repeated_syn_is_recognized_after_a_silent_denial() {
+        let all = Arc::new(HeldSyns::default());
+        let deny = |sequence| all.hold(id(sequence)).unwrap().mark_denied();
+        assert_eq!([deny(0), deny(0), deny(1)], [true, false, true]);
+        assert!((2..=MAX_DENIED_SYNS as u32).all(deny));
+        assert_eq!([deny(1), deny(0)], [false, true], "only the oldest is forgotten");
     }
 
     #[tokio::test]

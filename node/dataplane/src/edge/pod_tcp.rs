@@ -20,7 +20,7 @@ use super::stats::{OpenConnection, Refusal, count};
 use super::worker::Worker;
 use super::{layer4, serve};
 use crate::proxy::{
-    ConnectedSession, Destination, Dialled, Layer4Session, NotConnected, SessionOrigin, allows_plain_text,
+    ConnectedSession, Destination, Dialled, Egress, Layer4Session, NotConnected, SessionOrigin, allows_plain_text,
 };
 
 /// How long a released SYN may take to become a connection. It never does if the client has given up.
@@ -68,6 +68,22 @@ impl Held {
         sent.inspect_err(|error| tracing::debug!(%source, %destination, %error, "cannot send a held packet")).is_ok()
     }
 
+    /// Gives the verdict on a SYN if EgressPolicies decide about it, or are the only reason for which it is held. Returns
+    /// false if it is the mesh's to decide.
+    async fn settle_egress(&self, worker: &Worker, pod: &CapturedPod, dialled: Dialled) -> bool {
+        let local = &worker.local;
+        let egress = dialled.check_egress(local, pod).await;
+        match egress {
+            Egress::Unrestricted if !dialled.is_held_only_for_egress(local.context()) => return false,
+            Egress::Unknown => {}
+            _ if !egress.permits() => drop(self.send(PacketQueue::refuse)),
+            _ if self.send(PacketQueue::pass) => dialled.count_outside(local),
+            _ => {}
+        }
+        dialled.report_egress(local, self.packet.source.port(), egress);
+        true
+    }
+
     /// Lets the client's handshake complete, and returns the connection.
     async fn accept(self: Box<Self>, syn: &mut HeldSyn, mode: MeshMode) -> Option<TcpStream> {
         syn.mark_released();
@@ -95,6 +111,9 @@ pub(super) async fn serve_held(worker: Arc<Worker>, opening: Opening) {
     let dialled = Dialled { client: client.ip(), to, transport: Transport::Tcp };
     let destination = dialled.classify(&worker.local).await;
     let is_new = held.packet.syn().is_some();
+    if is_new && destination != Destination::Unknown && held.settle_egress(&worker, pod, dialled).await {
+        return;
+    }
     let frontend = is_new.then(frontend).flatten();
     // A guest's SYN cannot be steered, because the pod's own rules would masquerade it for `lo`.
     let may_pass = held.packet.direction == Direction::Outgoing;
@@ -123,7 +142,11 @@ pub(super) async fn serve_held(worker: Arc<Worker>, opening: Opening) {
     if meshgate_runtime::memory::is_shedding() {
         return worker.stats.refused(Refusal::LowMemory, client);
     }
-    match pod.ended.run_until_cancelled(Box::pin(connect(&worker, pod, frontend, client, to, may_pass))).await {
+    match pod
+        .ended
+        .run_until_cancelled(Box::pin(connect(&worker, pod, frontend, (client, to), Some(&syn), may_pass)))
+        .await
+    {
         Some(Ok(server)) => {
             let mode = worker.local.table().mesh_mode(client.ip());
             let Some(stream) = held.accept(&mut syn, mode).await else { return };
@@ -148,11 +171,15 @@ pub(super) async fn serve_accepted(worker: Arc<Worker>, entrance: Arc<PodEntranc
     };
     let Accepted { stream, client, open, .. } = accepted;
     let dialled = Dialled { client: client.ip(), to, transport: Transport::Tcp };
-    if dialled.classify_accepted(&worker.local).await != Destination::Unknown {
-        let frontend = worker.frontends.find(&worker.local.context().table, to, client.ip());
-        if let Ok(server) = Box::pin(connect(&worker, pod, frontend, client, to, false)).await {
-            server.serve(&worker, &entrance, stream, client, open, share).await;
-        }
+    if dialled.classify_accepted(&worker.local).await == Destination::Unknown {
+        return;
+    }
+    let egress = dialled.check_egress(&worker.local, pod).await;
+    let is_permitted = egress.permits();
+    dialled.report_egress(&worker.local, client.port(), egress);
+    let frontend = worker.frontends.find(&worker.local.context().table, to, client.ip());
+    if is_permitted && let Ok(server) = Box::pin(connect(&worker, pod, frontend, (client, to), None, false)).await {
+        server.serve(&worker, &entrance, stream, client, open, share).await;
     }
 }
 
@@ -160,8 +187,8 @@ async fn connect(
     worker: &Worker,
     pod: &Arc<CapturedPod>,
     frontend: Option<Arc<BoundSocket>>,
-    client: SocketAddr,
-    to: SocketAddr,
+    (client, to): (SocketAddr, SocketAddr),
+    syn: Option<&HeldSyn>,
     may_pass: bool,
 ) -> Result<Server, NotConnected> {
     count(&worker.stats.captured);
@@ -174,7 +201,8 @@ async fn connect(
         None => Layer4Session::captured(&worker.local, pod, Protocol::Tcp, (client, to)).await,
     };
     session.make_movable(&worker.migration, SessionOrigin::PodConnection { pod: SessionOrigin::name_of(pod) });
-    Ok(Server::Pod(Box::new(session.connect_first(may_pass).await?)))
+    let connected = session.connect_first(may_pass, || syn.is_none_or(HeldSyn::mark_denied)).await?;
+    Ok(Server::Pod(Box::new(connected)))
 }
 
 impl Server {

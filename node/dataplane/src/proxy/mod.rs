@@ -47,8 +47,8 @@ pub use exchange::response_body::{self, ResponseBody};
 pub use inbound::pod_host::PodHost;
 pub use inbound::source::{PodSource, Source};
 pub(crate) use layer4::{
-    Adoption, ConnectedSession, Destination, Dialled, FlowClient, FlowOutcome, NotConnected, OldPath, SessionOrigin,
-    return_queued,
+    Adoption, ConnectedSession, Destination, Dialled, Egress, FlowClient, FlowOutcome, NotConnected, OldPath,
+    SessionOrigin, return_queued,
 };
 pub use layer4::{Layer4Session, SessionInfo};
 pub use policy::authorization::UNKNOWN_POD_GRACE;

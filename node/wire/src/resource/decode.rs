@@ -20,7 +20,7 @@ use super::client_certificate;
 use super::decode_route::route;
 use super::enrollment;
 use super::value::{DecodeError, Decoded, all, backend_tls, check_needs, key, malformed, port, status};
-use super::{authentication, cluster_policy, extensions, policy, policy_settings, route_policy};
+use super::{authentication, cluster_policy, egress_policy, extensions, policy, policy_settings, route_policy};
 use crate::MAX_VALUE_BYTES;
 
 /// Decodes only the generation of a Gateway or route. Returns `None` if the value is malformed.
@@ -79,6 +79,7 @@ fn own_message(kind: Kind, value: &Bytes) -> Decoded<Resource> {
         Kind::RoutePolicy => Resource::RoutePolicy(Arc::new(route_policy(message(value)?))),
         Kind::KeySet => Resource::KeySet(Arc::new(key_set(message(value)?)?)),
         Kind::CLUSTER_NETWORK_POLICY => Resource::ClusterNetworkPolicy(cluster_policy::decode(message(value)?)?.into()),
+        Kind::EGRESS_POLICY => Resource::EgressPolicy(egress_policy::decode(message(value)?)?.into()),
         Kind::CLASS_DEFAULTS => Resource::ClassDefaults(Vec::new()),
         Kind::ADDRESS_PLAN => Resource::AddressPlan(Arc::default()),
         Kind::NODE => Resource::Node(Node::default()),

@@ -18,7 +18,7 @@ use super::client_certificate;
 use super::encode_route::route_message;
 use super::enrollment;
 use super::value::{backend_tls_to_proto, nanos};
-use super::{authentication, cluster_policy, extensions, policy, policy_settings, route_policy};
+use super::{authentication, cluster_policy, egress_policy, extensions, policy, policy_settings, route_policy};
 use crate::commit::key_to_proto;
 
 /// Encodes a resource. [`Resource::Unknown`] yields an empty value; such resources are relayed as the bytes that were
@@ -49,6 +49,7 @@ fn own_message(resource: &Resource) -> Vec<u8> {
         }
         Resource::NetworkPolicy(declared) => policy::network_to_proto(declared).encode_to_vec(),
         Resource::ClusterNetworkPolicy(declared) => cluster_policy::encode(declared).encode_to_vec(),
+        Resource::EgressPolicy(declared) => egress_policy::encode(declared).encode_to_vec(),
         Resource::AuthorizationPolicy(declared) => policy::authorization_to_proto(declared).encode_to_vec(),
         Resource::NamespaceMesh(mesh) => enrollment::namespace_to_proto(mesh).encode_to_vec(),
         Resource::RoutePolicy(declared) => route_policy::encode::policy(declared).encode_to_vec(),

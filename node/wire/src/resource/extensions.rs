@@ -219,6 +219,7 @@ fn encode(resource: &Resource) -> ExtensionsMessage {
         | Resource::Namespace(_)
         | Resource::NetworkPolicy(_)
         | Resource::ClusterNetworkPolicy(_)
+        | Resource::EgressPolicy(_)
         | Resource::NamespaceMesh(_)
         | Resource::Unknown => {}
         _ => {}
@@ -284,6 +285,7 @@ pub(super) fn read(kind: Kind, value: &[u8], resource: &mut Resource) -> Decoded
         | Resource::Namespace(_)
         | Resource::NetworkPolicy(_)
         | Resource::ClusterNetworkPolicy(_)
+        | Resource::EgressPolicy(_)
         | Resource::NamespaceMesh(_)
         | Resource::Unknown
         | Resource::NodeSet(_) => {}

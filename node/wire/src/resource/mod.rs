@@ -10,6 +10,7 @@ mod compat;
 mod cookie_attributes;
 mod decode;
 mod decode_route;
+mod egress_policy;
 mod encode;
 mod encode_route;
 mod enrollment;

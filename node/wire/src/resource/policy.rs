@@ -30,7 +30,7 @@ pub(super) fn named_port(message: pb::NamedPort) -> Decoded<NamedPort> {
     Ok(NamedPort { port: port(message.port)?, name: message.name, transport: transport(message.udp) })
 }
 
-fn transport(udp: bool) -> Transport {
+pub(super) fn transport(udp: bool) -> Transport {
     if udp { Transport::Udp } else { Transport::Tcp }
 }
 

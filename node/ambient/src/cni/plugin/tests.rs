@@ -18,7 +18,11 @@ const NAMESPACES: [&str; 3] = ["strict", "permissive", "other"];
 fn state() -> tempfile::TempDir {
     use protocol::Mode::{Off, Permissive, Strict};
     let starting = [("new-off", Off), ("new-permissive", Permissive), ("new-strict", Strict)];
-    let modes = |mode| NamespaceModes { mode, starting: starting.map(|(pod, mode)| (pod.to_owned(), mode)).into() };
+    let modes = |mode| NamespaceModes {
+        mode,
+        starting: starting.map(|(pod, mode)| (pod.to_owned(), mode)).into(),
+        egress: None,
+    };
     let namespaces = [("strict".to_owned(), modes(Strict)), ("permissive".to_owned(), modes(Permissive))].into();
     let mut state = State { namespaces, ..State::default() };
     for (name, strict) in [("old-off", None), ("old-permissive", Some(false)), ("old-strict", Some(true))] {

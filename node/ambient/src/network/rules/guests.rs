@@ -10,8 +10,8 @@ use crate::netlink::nftables::Hook;
 use crate::network::marks::{DIVERT, ENTER, GUEST, INBOUND, PASS, PLAIN};
 use crate::network::sockets::LISTENERS;
 
-const FROM_GUEST: &CStr = c"from_guest";
-const HOLD_GUEST: &CStr = c"hold_guest";
+pub(super) const FROM_GUEST: &CStr = c"from_guest";
+pub(super) const HOLD_GUEST: &CStr = c"hold_guest";
 
 pub(super) fn chains(set: &Ruleset<'_>) -> Vec<Chain> {
     let mut hold = udp::hold_guest(set);
@@ -45,7 +45,7 @@ fn hide(set: &Ruleset<'_>) -> Vec<Rule> {
 
 fn forward(set: &Ruleset<'_>) -> Vec<Rule> {
     let mut rules = vec![Rule::new().mark(ENTER).accept()];
-    rules.extend(set.off_pod_network(End::Source).map(|rule| rule.goto(FROM_GUEST)));
+    rules.extend(set.off_pod_network(End::Source).map(|rule| rule.goto(set.guest_scope())));
     rules.extend(set.if_strict(from_pod_network(set)));
     rules
 }

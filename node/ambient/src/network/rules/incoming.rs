@@ -2,7 +2,7 @@
 
 use std::ffi::CStr;
 
-use super::{Chain, REFUSE, Ruleset, guests, icmp, tcp, udp};
+use super::{Chain, REFUSE, Ruleset, egress, guests, icmp, tcp, udp};
 use crate::netlink::expression::{End, Rule};
 use crate::netlink::nftables::Hook;
 use crate::network::marks::{ENTER, INBOUND, OUTSIDE, PLAIN};
@@ -12,8 +12,14 @@ const FROM_MESH: &CStr = c"from_mesh";
 const UNEXPECTED: &CStr = c"unexpected";
 
 pub(super) fn chains(set: &Ruleset<'_>) -> Vec<Chain> {
-    let prerouting =
-        [tcp::discard_verdicts(), udp::discard_verdicts(set), guests::deliver(set), udp::deliver()].concat();
+    let prerouting = [
+        tcp::discard_verdicts(),
+        udp::discard_verdicts(set),
+        egress::copy_arriving(set),
+        guests::deliver(set),
+        udp::deliver(),
+    ]
+    .concat();
     let unexpected = if set.is_strict() {
         [tcp::hold_older(set, End::Source), vec![Rule::new().goto(REFUSE)]].concat()
     } else {

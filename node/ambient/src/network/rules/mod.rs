@@ -1,6 +1,7 @@
 //! Encodes a pod's rules as nftables transactions, without I/O.
 
 pub(super) mod callers;
+mod egress;
 mod guests;
 mod incoming;
 mod outgoing;
@@ -85,7 +86,15 @@ impl Ruleset<'_> {
     /// packet could pass the new one before the commit and the old one after it, both empty.
     pub(super) fn replace(&self, alive: bool) -> Vec<u8> {
         let mut chains = vec![Chain::new(REFUSE, refuse(self))];
-        for part in [outgoing::chains, incoming::chains, tcp::chains, udp::chains, guests::chains, callers::chains] {
+        for part in [
+            outgoing::chains,
+            incoming::chains,
+            tcp::chains,
+            udp::chains,
+            guests::chains,
+            callers::chains,
+            egress::chains,
+        ] {
             chains.extend(part(self));
         }
         transaction(TABLE, |batch| {

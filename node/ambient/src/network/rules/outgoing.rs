@@ -2,12 +2,12 @@
 
 use std::ffi::CStr;
 
-use super::{CAPTURE, Chain, REFUSE, Ruleset, icmp, tcp, udp};
+use super::{CAPTURE, Chain, REFUSE, Ruleset, egress, icmp, tcp, udp};
 use crate::netlink::expression::{End, Rule};
 use crate::netlink::nftables::Hook;
 use crate::network::marks::{CAPTURED, DIVERT, FALLBACK, INBOUND, PASS, PLAIN, RELEASE};
 
-const OUTGOING: &CStr = c"outgoing";
+pub(super) const OUTGOING: &CStr = c"outgoing";
 const RELEASED: &CStr = c"released";
 const PASSED: &CStr = c"passed";
 const EXEMPT: &CStr = c"exempt";
@@ -34,6 +34,7 @@ pub(super) fn chains(set: &Ruleset<'_>) -> Vec<Chain> {
 fn output(set: &Ruleset<'_>) -> Vec<Rule> {
     let mut rules = Vec::from_iter(tcp::extend_timeouts(set, Rule::new()));
     rules.extend(udp::watch_peer(set));
+    rules.extend(egress::copy_relayed(set));
     rules.extend([
         Rule::new().mark(RELEASE).goto(RELEASED),
         Rule::new().mark(PASS).goto(PASSED),
@@ -48,9 +49,9 @@ fn output(set: &Ruleset<'_>) -> Vec<Rule> {
     rules.extend(udp::decided(set));
     rules.extend(set.off_pod_network(End::Destination).map(Rule::accept));
     if set.is_strict() {
-        rules.extend([Rule::new().jump(EXEMPT), tcp::mark_opened(), Rule::new().goto(OUTGOING)]);
+        rules.extend([Rule::new().jump(EXEMPT), tcp::mark_opened(), Rule::new().goto(set.own_scope())]);
     } else {
-        rules.extend([tcp::first_syn(Rule::new()), udp::undecided()].map(|rule| rule.goto(OUTGOING)));
+        rules.extend([tcp::first_syn(Rule::new()), udp::undecided()].map(|rule| rule.goto(set.own_scope())));
     }
     rules
 }
@@ -83,6 +84,7 @@ fn guard(set: &Ruleset<'_>) -> Vec<Rule> {
     let mut rules =
         vec![Rule::new().leaves_by_loopback().accept(), Rule::new().mark(DIVERT).ct_mark(INBOUND).drop_packet()];
     rules.extend(tcp::hold_syn(set));
+    rules.extend(egress::guard(set));
     if set.is_strict() {
         rules.extend([
             Rule::new().mark(PLAIN).accept(),

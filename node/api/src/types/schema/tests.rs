@@ -9,7 +9,7 @@ use schemars::{JsonSchema, Schema};
 use serde_json::Value;
 
 use super::EXPLICIT;
-use crate::types::{authorization, parameters, route_policy};
+use crate::types::{authorization, egress_policy, parameters, route_policy};
 
 const FOLDER: &str = "../../manifests/base";
 
@@ -74,4 +74,9 @@ fn the_gateway_parameters_crd_matches_the_types() {
 #[test]
 fn the_authorization_policy_crd_matches_the_types() {
     assert_crd_matches::<authorization::AuthorizationPolicySpec>("crd-authorization.yaml");
+}
+
+#[test]
+fn the_egress_policy_crd_matches_the_types() {
+    assert_crd_matches::<egress_policy::EgressPolicySpec>("crd-egress-policy.yaml");
 }

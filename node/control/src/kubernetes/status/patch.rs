@@ -74,7 +74,7 @@ fn shape(kind: ObjectKind) -> Option<StatusLayout> {
         | ObjectKind::XBackend
         | ObjectKind::BackendTrafficPolicy
         | ObjectKind::TelemetryPolicy => Some(StatusLayout::Policy),
-        ObjectKind::AuthorizationPolicy => Some(StatusLayout::Plain),
+        ObjectKind::AuthorizationPolicy | ObjectKind::EgressPolicy => Some(StatusLayout::Plain),
         ObjectKind::Ingress => Some(StatusLayout::Ingress),
         ObjectKind::HttpRoute
         | ObjectKind::GrpcRoute

@@ -218,8 +218,8 @@ codes! {
     /// In a source folder, requests to that namespace's endpoints can still get 403 (`denied_unknown_pod`) until
     /// their Pods are listed. It is not reported while a Service of the namespace is scaled to zero and waits for endpoints.
     pub AUTHORIZATION_UNUSED = "MG0356", Warning;
-    /// A NetworkPolicy isolates pods to which a Gateway or an Ingress leads, but it does not apply to that traffic. Set
-    /// `spec.networkPolicy` in the GatewayParameters of the class.
+    /// A NetworkPolicy or ClusterNetworkPolicy isolates pods to which a Gateway or an Ingress leads, but it does not apply
+    /// to that traffic. Set `spec.networkPolicy` in the GatewayParameters of the class.
     pub NETWORK_POLICY_BYPASSED = "MG0357", Warning;
     /// A rule of a DENY names a port that its traffic does not use. For a Gateway, name the listener's port. For pods, name the
     /// Service's `targetPort`.
@@ -239,6 +239,12 @@ codes! {
     /// Some peers are too old to enforce ClusterNetworkPolicies, so captured traffic between their nodes is not checked
     /// against this one. The policy keeps further namespaces out of the ambient mesh until you have upgraded those peers.
     pub(crate) CLUSTER_POLICY_IGNORED = "MG0364", Warning;
+    /// An EgressPolicy selects pods that are not strict. The traffic of a pod outside the mesh is not checked, and neither
+    /// is that of a permissive pod while its gateway is down. Label their namespace `meshgate.dev/mesh: strict`.
+    pub(crate) EGRESS_PODS_OPEN = "MG0365", Warning;
+    /// Some peers are too old to enforce EgressPolicies, so the pods on their nodes reach everything. Upgrade the nodes
+    /// that the message names.
+    pub(crate) EGRESS_POLICY_IGNORED = "MG0366", Warning;
     /// The label `meshgate.dev/mesh` of a namespace or pod has an unknown value, so `strict` applies. Use `permissive`,
     /// `strict` or `"off"`, which needs its quotes in YAML.
     pub MESH_MODE_UNKNOWN = "MG0370", Error;

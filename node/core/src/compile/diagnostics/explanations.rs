@@ -99,7 +99,7 @@ const OTHER_CRATES: &[Explanation] = &[
     Explanation::new(
         "MG0016",
         ERROR,
-        "A NetworkPolicy, AuthorizationPolicy or RoutePolicy cannot be enforced as written, so it allows no \
+        "A NetworkPolicy, AuthorizationPolicy, EgressPolicy or RoutePolicy cannot be enforced as written, so it allows no \
          traffic. In a ClusterNetworkPolicy, the affected rules accept nothing or deny everything. Correct the errors in its other findings.",
     ),
     Explanation::new(

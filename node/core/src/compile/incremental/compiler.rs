@@ -1,7 +1,9 @@
 //! The [`Compiler`]: stores all objects and their compiled resources, and recompiles only what a change affects.
 
 mod authorization;
+mod cluster_policies;
 pub(crate) mod details;
+mod egress;
 mod endpoints;
 mod full;
 mod ingress_classes;
@@ -80,7 +82,9 @@ pub struct Compiler {
     /// The features in use that need pod information.
     mesh_features: MeshFeatures,
     network_identities: network_policies::NetworkIdentities,
+    cluster_bypasses: cluster_policies::ClusterBypasses,
     enrollments: Enrollments,
+    egress_gaps: egress::EgressGaps,
     reports: Reports,
     attached: AttachedRoutes,
     regexes: RegexValidator,
@@ -131,6 +135,8 @@ impl Compiler {
             ancestors: ServiceAncestors::default(),
             frontends: Frontends::default(),
             network_identities: Default::default(),
+            cluster_bypasses: Default::default(),
+            egress_gaps: Default::default(),
             mesh_features: MeshFeatures::default(),
             reports: Reports::default(),
             attached: AttachedRoutes::default(),

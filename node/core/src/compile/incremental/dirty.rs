@@ -79,6 +79,7 @@ impl Dirty {
             | ObjectKind::Pod
             | ObjectKind::NetworkPolicy
             | ObjectKind::ClusterNetworkPolicy
+            | ObjectKind::EgressPolicy
             | ObjectKind::AuthorizationPolicy => drop(self.standalone.insert(name)),
             ObjectKind::Service => {
                 if !same_shape(old, new) {
@@ -191,7 +192,7 @@ impl Dirty {
         self.note_for_policies(objects, name, None);
         match name.kind {
             kind if kind.is_referenced_data() => self.mark(objects.referrers.of(name)),
-            ObjectKind::AuthorizationPolicy => drop(self.standalone.insert(name.clone())),
+            ObjectKind::AuthorizationPolicy | ObjectKind::EgressPolicy => drop(self.standalone.insert(name.clone())),
             _ => self.mark([name].into_iter()),
         }
     }

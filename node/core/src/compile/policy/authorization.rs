@@ -18,7 +18,7 @@ const FOR_ENROLLED: &str = "applies to traffic through Gateways, to Services wit
     only a strict pod refuses traffic that does not pass through meshgate";
 
 /// The status message of a policy in audit mode.
-const AUDITED: &str = "is in audit mode: it is not enforced, and peers report what it would deny";
+pub(crate) const AUDITED: &str = "is in audit mode: it is not enforced, and peers report what it would deny";
 
 /// The traffic to pods that passes through peers. Each variant includes those before it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -25,8 +25,8 @@ use crate::edge::pod_share::workload_of;
 use crate::edge::udp::MAX_WAITING;
 use crate::edge::worker::Worker;
 use crate::proxy::{
-    Adoption, Destination, Dialled, FlowClient, FlowOutcome, Layer4Session, OldPath, PodPorts, ProxyContext,
-    SessionOrigin, allows_plain_text, claim_key, return_queued,
+    Adoption, Destination, Dialled, Egress, FlowClient, FlowOutcome, Layer4Session, OldPath, PodPorts, SessionOrigin,
+    allows_plain_text, claim_key, return_queued,
 };
 
 /// Bytes of datagrams queued in all flows of a pod.
@@ -40,6 +40,9 @@ const MAX_PAUSE_WAIT: Duration = Duration::from_secs(1);
 
 /// How long a flow that leaves the mesh waits for the replies on its old path. A later one would capture it again.
 const OLD_PATH_WAIT: Duration = Duration::from_millis(50);
+
+/// A denied flow is reported again after a pause of this length.
+const DENIED_FLOW_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The pods of a workload may hold this many times the flows that are free.
 const WORKLOAD_RATIO: usize = 2;
@@ -91,14 +94,24 @@ impl Source {
         (!ends.remote.ip().is_loopback()).then_some(Dialled { client, to: ends.remote, transport: Transport::Udp })
     }
 
-    /// Captures a plain flow again if it may reach an enrolled pod. Returns whether it stays plain.
+    /// Captures a plain flow again if it may reach an enrolled pod, or an EgressPolicy denies it. Returns whether it
+    /// stays plain.
     pub(super) fn review(&self, ends: FlowEnds, table: &Table) -> bool {
-        let stays =
-            self.dialled(ends).is_some_and(|dialled| may_stay_plain(self.worker.local.context(), dialled, table));
+        let stays = self.dialled(ends).is_some_and(|dialled| self.may_stay_plain(dialled, table));
         if !stays {
             self.with_queue(|queue| queue.capture_flow(ends));
         }
         stays
+    }
+
+    fn may_stay_plain(&self, dialled: Dialled, table: &Table) -> bool {
+        let context = self.worker.local.context();
+        let is_outside_mesh = match dialled.classify_in(context, table) {
+            Destination::Mesh => false,
+            Destination::Outside => true,
+            Destination::Unknown => allows_plain_text(context, table, dialled.client, dialled.to.ip()),
+        };
+        is_outside_mesh && dialled.egress_in(context, table, &self.pod).permits()
     }
 
     pub(super) fn with_queue<T>(&self, act: impl FnOnce(&PacketQueue) -> T) -> Option<T> {
@@ -148,14 +161,6 @@ impl Source {
     }
 }
 
-fn may_stay_plain(context: &ProxyContext, dialled: Dialled, table: &Table) -> bool {
-    match dialled.classify_in(context, table) {
-        Destination::Mesh => false,
-        Destination::Outside => true,
-        Destination::Unknown => allows_plain_text(context, table, dialled.client, dialled.to.ip()),
-    }
-}
-
 /// The task of a flow.
 pub(super) struct PodFlow {
     source: Arc<Source>,
@@ -167,6 +172,8 @@ pub(super) struct PodFlow {
     activity: Arc<FlowActivity>,
     /// The task that passes on the replies of the path that the flow has left last.
     old_path: Option<JoinHandle<()>>,
+    /// What EgressPolicies have said last.
+    egress: Egress,
 }
 
 impl PodFlow {
@@ -177,7 +184,16 @@ impl PodFlow {
         incoming: mpsc::Receiver<FlowMessage>,
         activity: Arc<FlowActivity>,
     ) -> Self {
-        PodFlow { source, ends, dialled, incoming, unsent: None, activity, old_path: None }
+        PodFlow {
+            source,
+            ends,
+            dialled,
+            incoming,
+            unsent: None,
+            activity,
+            old_path: None,
+            egress: Egress::Unrestricted,
+        }
     }
 
     /// Runs until the queue closes, the destination fails, or the kernel has the flow.
@@ -186,7 +202,7 @@ impl PodFlow {
         while self.queued() > 0 || adoption.is_some() {
             if adoption.is_none() {
                 let destination = self.dialled.classify(&self.source.worker.local).await;
-                if destination == Destination::Unknown {
+                if destination == Destination::Unknown || !Box::pin(self.await_permission()).await {
                     break;
                 }
                 if destination == Destination::Outside && self.leave_to_kernel().await {
@@ -208,14 +224,31 @@ impl PodFlow {
         self.incoming.len() + usize::from(self.unsent.is_some())
     }
 
+    /// Drops datagrams for as long as EgressPolicies deny them. Returns false if the flow ends meanwhile.
+    async fn await_permission(&mut self) -> bool {
+        let source = Arc::clone(&self.source);
+        let local = &source.worker.local;
+        loop {
+            let egress = self.dialled.check_egress(local, &source.pod).await;
+            if std::mem::replace(&mut self.egress, egress.clone()) != egress {
+                self.dialled.report_egress(local, self.ends.local.port(), egress);
+            }
+            if self.egress.permits() || self.egress == Egress::Unknown {
+                return self.egress.permits();
+            }
+            self.next().await.inspect(|_| source.dropped());
+            let Ok(Some(message)) = timeout(DENIED_FLOW_TIMEOUT, self.next()).await else { return false };
+            self.put_back(message);
+        }
+    }
+
     /// Returns false if the flow must be relayed instead.
     async fn leave_to_kernel(&mut self) -> bool {
         let source = Arc::clone(&self.source);
         let local = &source.worker.local;
         let dialled = self.dialled;
         let revision = local.table().head();
-        let is_outdated =
-            || local.table().head() != revision && !may_stay_plain(local.context(), dialled, &dialled.table(local));
+        let is_outdated = || local.table().head() != revision && !source.may_stay_plain(dialled, &dialled.table(local));
         if let Some(mut old_path) = self.old_path.take() {
             let _ = timeout(OLD_PATH_WAIT, &mut old_path).await;
             old_path.abort();

@@ -10,7 +10,8 @@ use meshgate_core::snapshot::{AppProtocol, Frontend, MeshMode, Protocol, Session
 use meshgate_core::table::{Endpoint, ServicePort, Table};
 
 use super::classify::Dialled;
-use super::session::{Layer4Session, SessionInfo};
+use super::session::Layer4Session;
+use super::session_info::SessionInfo;
 use crate::proxy::origin::is_captured;
 use crate::proxy::policy::authorization::Leg;
 use crate::proxy::state::caller::principal;

@@ -15,7 +15,7 @@ use crate::proxy::telemetry::metrics::OK;
 use crate::proxy::telemetry::workload_metrics::TrafficPath;
 
 /// How long one SYN or datagram waits to be classified. It ends before a client's third SYN.
-const CLASSIFY_WAIT: Duration = Duration::from_millis(2900);
+pub(super) const CLASSIFY_WAIT: Duration = Duration::from_millis(2900);
 /// How long a connection waits whose SYN could not be held.
 const ACCEPTED_WAIT: Duration = Duration::from_secs(30);
 const LIMIT_RESOLUTION: Duration = Duration::from_millis(100);
@@ -82,6 +82,9 @@ impl Dialled {
 
     fn classify_now(&self, local: &LocalState, waited: Duration) -> Destination {
         let context @ ProxyContext { pods, unknown_addresses, .. } = local.context();
+        if self.is_held_only_for_egress(context) {
+            return Destination::Outside;
+        }
         let to = self.to.ip();
         let provisional_client = pods.provisional_mode(self.client);
         // Asked before the table is loaded, because the end of the wait says nothing about an earlier table.
@@ -117,6 +120,11 @@ impl Dialled {
         destination
     }
 
+    /// Whether the mesh does not capture the destination. Such traffic needs no check with the leader, and takes no route.
+    pub(crate) fn is_held_only_for_egress(&self, context: &ProxyContext) -> bool {
+        context.pods.holds_only_for_egress(self.client, self.to, self.transport)
+    }
+
     /// Whether a connection may reach a pod that has left the mesh, but still refuses plain text.
     fn may_meet_strict_rules(&self, local: &LocalState, table: &Table) -> bool {
         let endpoints = self.service_port(table).into_iter().flat_map(|port| port.endpoints.iter());
@@ -126,6 +134,9 @@ impl Dialled {
 
     /// What a table says about the destination.
     pub(crate) fn classify_in(&self, context: &ProxyContext, table: &Table) -> Destination {
+        if self.is_held_only_for_egress(context) {
+            return Destination::Outside;
+        }
         if is_contested(context, table, self.to.ip()) {
             return Destination::Unknown;
         }

@@ -17,7 +17,8 @@ use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio_util::sync::CancellationToken;
 
 use super::ambient::Way;
-use super::session::{Layer4Session, SessionInfo};
+use super::session::Layer4Session;
+use super::session_info::SessionInfo;
 use crate::proxy::exchange::InFlight;
 use crate::proxy::local_reply::LocalReply;
 use crate::proxy::policy::admitted::PassedRules;

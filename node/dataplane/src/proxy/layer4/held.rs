@@ -33,13 +33,19 @@ pub(crate) struct ConnectedSession {
 }
 
 impl Layer4Session {
-    pub(crate) async fn connect_first(mut self, may_pass: bool) -> Result<ConnectedSession, NotConnected> {
+    /// `is_new_denial` is asked after a silent denial. Only the first for a connection is counted and logged.
+    pub(crate) async fn connect_first(
+        mut self,
+        may_pass: bool,
+        is_new_denial: impl FnOnce() -> bool,
+    ) -> Result<ConnectedSession, NotConnected> {
         let is_uncertified = self.pod.as_ref().is_some_and(|pod| self.local.context().pods.is_uncertified(&pod.key));
         let error = match self.connect(may_pass).await {
             Ok(established) => return Ok(ConnectedSession { session: self, established }),
             Err(error) => error,
         };
         self.ends(error.reason(), RelayedBytes::default());
+        self.is_repetition = matches!(error, ConnectError::NoResponse(Failure::Denied(_))) && !is_new_denial();
         if let ConnectError::Passed(steering) = error {
             return Err(NotConnected::Passed(steering));
         }

@@ -7,16 +7,21 @@
 mod ambient;
 mod classify;
 mod connect;
+mod egress;
 mod flow;
 mod held;
 mod saved;
 mod session;
+mod session_info;
+mod session_stats;
 
 pub(crate) use classify::{Destination, Dialled};
+pub(crate) use egress::Egress;
 pub(crate) use flow::{FlowClient, FlowOutcome, OldPath, return_queued};
 pub(crate) use held::{ConnectedSession, NotConnected};
 pub(crate) use saved::{Adoption, SessionOrigin};
-pub use session::{Layer4Session, SessionInfo};
+pub use session::Layer4Session;
+pub use session_info::SessionInfo;
 
 use meshgate_core::snapshot::Protocol;
 

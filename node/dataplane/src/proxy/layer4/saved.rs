@@ -10,7 +10,8 @@ use meshgate_runtime::migration::{Arrival, Migration, Saved};
 use serde::{Deserialize, Serialize};
 
 use super::connect::Candidate;
-use super::session::{Layer4Session, SessionInfo};
+use super::session::Layer4Session;
+use super::session_info::SessionInfo;
 use crate::proxy::exchange::InFlight;
 use crate::proxy::policy::admitted::EarlierRule;
 use crate::proxy::policy::authorization::Leg;

@@ -1,63 +1,30 @@
 //! One connection or flow, from the choice of its backend to its end.
 
-use std::net::SocketAddr;
 use std::sync::Arc;
 
 use meshgate_ambient::peer::CapturedPod;
 use meshgate_core::balance::choose_backend;
-use meshgate_core::snapshot::{BackendTarget, ExternalTarget, Key, Kind, Protocol, Transport};
+use meshgate_core::snapshot::{BackendTarget, ExternalTarget, Key, Kind, Transport};
 use meshgate_core::table::AdmittedTraffic;
-use meshgate_core::table::{Layer4Match, OwnedMatch, ServicePort, Table};
+use meshgate_core::table::ServicePort;
 use meshgate_http::relay::{self, End, IDLE, Outcome, Portability, RelayError, RelayedBytes};
 use meshgate_tunnel::{StreamIdCell, StreamPrincipal};
-use prometheus_client::metrics::gauge::Gauge;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use super::ambient::traffic_path;
 use super::connect::Established;
 use super::protocol_label;
 use super::saved::{Movable, SessionOrigin};
+use super::session_info::SessionInfo;
+use super::session_stats::{CUT, SessionStats};
 use crate::proxy::local_reply::RULE_BROKEN;
 use crate::proxy::policy::admitted::EarlierRule;
 use crate::proxy::reason::{HANDED_OVER, REVOKED};
 use crate::proxy::state::caller::principal;
 use crate::proxy::state::context::LocalState;
-use crate::proxy::telemetry::access_log::{BodyBytes, LogOutcome, Record, pod_of, reporter, text, timestamp};
-use crate::proxy::telemetry::mesh_metrics::{account_of, gateway_name};
-use crate::proxy::telemetry::metrics::ZoneCounters;
 use crate::proxy::telemetry::metrics::{OK, Via, backend_name};
-use crate::proxy::telemetry::route_failures::Ending;
-use crate::proxy::telemetry::stream_metrics::StreamLabels;
-use crate::proxy::telemetry::watch::{Observation, Stage};
+use crate::proxy::telemetry::watch::Stage;
 use crate::proxy::telemetry::workload_metrics::{WorkloadConnection, WorkloadMetrics};
-
-/// Describes a newly accepted connection or flow.
-#[derive(Clone, Debug)]
-pub struct SessionInfo {
-    /// The Gateway whose address was dialled.
-    pub gateway: Key,
-    /// The listener's logical port.
-    pub port: u16,
-    /// The listener's protocol.
-    pub protocol: Protocol,
-    /// The client.
-    pub client: SocketAddr,
-    /// The address that the client dialled, with the logical port.
-    pub dialled: SocketAddr,
-    /// The TLS server name (SNI). Empty if the client sent none, and `None` without TLS.
-    pub sni: Option<String>,
-    /// The TLS version, if TLS is terminated here.
-    pub tls_version: Option<&'static str>,
-}
-
-impl SessionInfo {
-    fn route_in<'t>(&self, table: &'t Table) -> Option<Layer4Match<'t>> {
-        match self.protocol {
-            Protocol::Udp => table.datagram(&self.gateway, self.port),
-            _ => table.connection(&self.gateway, self.port, self.sni.as_deref()),
-        }
-    }
-}
 
 /// The Service port that the route chose.
 #[derive(Clone, Debug)]
@@ -87,40 +54,12 @@ pub struct Layer4Session {
     pub(super) movable: Option<Box<Movable>>,
     /// Whether it began in another process.
     pub(super) is_adopted: bool,
+    /// Whether it only repeats an attempt that was reported.
+    pub(super) is_repetition: bool,
     /// The counters of that pod's workload, once it is connected.
     counted: Option<WorkloadConnection>,
     stats: SessionStats,
 }
-
-/// The data for the metrics and the access log line of a session.
-struct SessionStats {
-    started: u64,
-    connected: u64,
-    moved: RelayedBytes,
-    reason: &'static str,
-    listener: String,
-    route: String,
-    rule: Option<OwnedMatch>,
-    backend: String,
-    backend_index: Option<usize>,
-    /// The policy that has decided about the latest attempt.
-    policy: Option<Arc<Key>>,
-    via: Option<Via>,
-    dst: Option<SocketAddr>,
-    pod: Option<Arc<str>>,
-    node: Option<Arc<str>>,
-    zones: Option<Arc<ZoneCounters>>,
-    carriage: Option<StreamIdCell>,
-    retries: u32,
-    active: Option<Gauge>,
-}
-
-/// The default reason: the session was dropped before it finished.
-const CUT: &str = "cut";
-
-/// Reasons that are not a failure of the mesh or of a backend.
-const BENIGN_REASONS: [&str; 8] =
-    [OK, CUT, HANDED_OVER, "client_denied", "client_gone", "idle", "no_route", "unanswered"];
 
 impl Layer4Session {
     /// Finds the route and chooses a backend. If there is none, records that and returns `None`.
@@ -169,6 +108,7 @@ impl Layer4Session {
             earlier_rule: None,
             movable: None,
             is_adopted: false,
+            is_repetition: false,
             counted: None,
             stats,
         })
@@ -195,6 +135,7 @@ impl Layer4Session {
             earlier_rule: None,
             movable: None,
             is_adopted: false,
+            is_repetition: false,
             counted: None,
             stats,
         }
@@ -346,153 +287,12 @@ impl Layer4Session {
 
 impl Drop for Layer4Session {
     fn drop(&mut self) {
+        if self.is_repetition {
+            return;
+        }
         if let Some(counted) = self.counted.take().or_else(|| self.count_for_workload(self.stats.reason)) {
             counted.moved(self.stats.moved);
         }
         self.stats.end(&self.local, &self.info);
-    }
-}
-
-impl SessionStats {
-    fn begin(now: u64) -> Self {
-        SessionStats {
-            started: now,
-            connected: 0,
-            moved: RelayedBytes::default(),
-            reason: "no_route",
-            listener: String::new(),
-            route: String::new(),
-            rule: None,
-            backend: String::new(),
-            backend_index: None,
-            policy: None,
-            via: None,
-            dst: None,
-            pod: None,
-            node: None,
-            zones: None,
-            carriage: None,
-            retries: 0,
-            active: None,
-        }
-    }
-
-    fn end(&mut self, local: &LocalState, info: &SessionInfo) {
-        let context = local.context();
-        self.observe(local, info, if self.connected == 0 { Stage::NeverOpened } else { Stage::Closed });
-        // Whatever ends it, a connection or flow has worked if its pod has responded.
-        self.record_health(local, if self.moved.received > 0 || self.reason == "idle" { OK } else { self.reason });
-        let gateway = gateway_name(&info.gateway);
-        if context.access_log.on() {
-            context.access_log.write_selected(
-                Box::new(self.record(local, info, gateway.clone())),
-                self.policy.take(),
-                None,
-                None,
-            );
-        }
-        let (route, backend) = (std::mem::take(&mut self.route), std::mem::take(&mut self.backend));
-        let labels = StreamLabels { gateway, route, backend, protocol: protocol_label(info.protocol) };
-        context.metrics.streams.ended(labels, self.reason, self.moved);
-        if let Some(zones) = self.zones.take() {
-            zones.add(self.moved.sent, self.moved.received);
-        }
-        if let Some(active) = self.active.take() {
-            active.dec();
-        }
-    }
-
-    fn record_health(&self, local: &LocalState, reason: &'static str) {
-        let end = Ending { status: 0, reason, failed: !BENIGN_REASONS.contains(&reason), backend: self.backend_index };
-        self.rule.iter().for_each(|rule| local.context().metrics.failures.record(&rule.matched(), &end));
-    }
-
-    /// Passes the session to tap and top, if one is open.
-    fn observe(&self, local: &LocalState, info: &SessionInfo, stage: Stage) {
-        if !local.recorder.interest().any() {
-            return;
-        }
-        let now = local.context().clock.now();
-        let reason = if stage == Stage::Opened { OK } else { self.reason };
-        let seen = Observation {
-            stage,
-            now,
-            kind: protocol_label(info.protocol),
-            protocol: info.protocol.name(),
-            gateway: &info.gateway,
-            port: info.port,
-            rule: self.rule.as_ref(),
-            backend: self.backend_index,
-            method: "",
-            host: info.sni.as_deref().unwrap_or_default(),
-            path: "",
-            status: 0,
-            reason,
-            policy: self.policy.as_deref(),
-            failed: !BENIGN_REASONS.contains(&reason),
-            duration: now.saturating_sub(self.started),
-            first_byte: self.connected.saturating_sub(self.started),
-            request_bytes: self.moved.sent,
-            response_bytes: self.moved.received,
-            retries: self.retries,
-            client: info.client.ip(),
-            endpoint: self.dst,
-            endpoint_pod: self.pod.as_deref(),
-            endpoint_node: self.node.as_ref(),
-            via: self.via,
-        };
-        local.recorder.record(&seen, true);
-    }
-
-    fn record(&self, local: &LocalState, info: &SessionInfo, gateway: String) -> Record {
-        let context = local.context();
-        let now = context.clock.now();
-        let table = local.table();
-        let head = table.head();
-        let waited = if self.connected == 0 { 0 } else { self.connected.saturating_sub(self.started) / 1_000 };
-        let sent = BodyBytes::default();
-        sent.0.store(self.moved.sent, std::sync::atomic::Ordering::Relaxed);
-        Record {
-            ts: timestamp(context.clock.wall()),
-            kind: protocol_label(info.protocol),
-            node: Arc::clone(&context.node.0),
-            reporter: reporter(&info.gateway),
-            gateway,
-            listener: self.listener.clone(),
-            route: self.route.clone(),
-            rule: self.rule.as_ref().map(|rule| rule.matched().rule()),
-            backend: Some(self.backend.clone()).filter(|backend| !backend.is_empty()),
-            method: String::new(),
-            host: String::new(),
-            path: String::new(),
-            status: 0,
-            dur_us: now.saturating_sub(self.started) / 1_000,
-            proxy_us: 0,
-            upstream_us: waited,
-            ttfb_us: waited,
-            req_bytes: sent,
-            resp_bytes: self.moved.received,
-            retries: self.retries,
-            src_ip: info.client.ip(),
-            src_pod: pod_of(&table, info.client.ip()),
-            src_workload: account_of(&table, info.client.ip()),
-            client_cert: None,
-            dst: self.dst,
-            dst_pod: self.pod.clone(),
-            dst_workload: self.dst.and_then(|dst| account_of(&table, dst.ip())),
-            dst_node: self.node.clone(),
-            via: self.via.map(Via::name),
-            tunnel: self.carriage.clone(),
-            protocol: info.protocol.name(),
-            tls_version: info.tls_version,
-            sni: info.sni.as_deref().map(|name| text(name.as_bytes())),
-            reason: self.reason,
-            judged: LogOutcome::by(self.reason, !BENIGN_REASONS.contains(&self.reason)),
-            epoch: head.epoch,
-            rev: head.rev,
-            trace_id: None,
-            span_id: None,
-            user_agent: None,
-        }
     }
 }

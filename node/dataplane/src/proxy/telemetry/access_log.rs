@@ -151,7 +151,7 @@ impl AccessLog {
             return;
         }
         if let (Some(kind), Some(policy)) = (&mut record.judged.policy, &policy)
-            && policy.kind == Kind::CLUSTER_NETWORK_POLICY
+            && matches!(policy.kind, Kind::CLUSTER_NETWORK_POLICY | Kind::EGRESS_POLICY)
         {
             *kind = policy.kind.name();
         }

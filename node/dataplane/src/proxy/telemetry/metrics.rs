@@ -3,6 +3,7 @@
 
 mod bounded;
 mod client_limits;
+mod egress;
 mod pickers;
 mod route;
 mod rule;
@@ -25,6 +26,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 
+use self::egress::EgressMetrics;
 use super::backend_log::{BackendId, BackendLog, status_reason};
 use super::latency::Latency;
 use super::mesh_metrics::CallerMetrics;
@@ -191,6 +193,7 @@ pub struct ProxyMetrics {
     pub callers: CallerMetrics,
     /// Metrics of traffic that is captured inside pods.
     pub workloads: WorkloadMetrics,
+    pub(crate) egress: EgressMetrics,
     /// The bytes that cross zones.
     pub(crate) zones: ZoneMetrics,
     /// The limits that clients have reached.
@@ -307,6 +310,7 @@ impl ProxyMetrics {
             streams: StreamMetrics::new(registry, &limits, Arc::clone(&backends)),
             callers: CallerMetrics::new(registry, &limits),
             workloads: WorkloadMetrics::new(registry, &limits),
+            egress: EgressMetrics::new(registry, &limits),
             client_limits: ClientLimits::new(registry),
             zones: ZoneMetrics::new(registry, &limits),
             availability: Availability::new(registry, &limits),

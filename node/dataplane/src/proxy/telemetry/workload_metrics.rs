@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use meshgate_core::snapshot::{Key, Transport};
-use meshgate_core::table::{Denial, Ruling, Table};
+use meshgate_core::table::{Denial, EgressRuling, Ruling, Table};
 use meshgate_http::relay::RelayedBytes;
 use meshgate_runtime::throttle::LogThrottle;
 use parking_lot::Mutex;
@@ -126,6 +126,14 @@ pub struct WorkloadMetrics {
     pods: Mutex<HashMap<Key, (IpAddr, Arc<PodTraffic>)>>,
 }
 
+/// What a policy in audit mode would do.
+struct Audited<'a> {
+    denial: Denial,
+    policy: Option<&'a Key>,
+    /// The name of a destination outside the cluster.
+    host: Option<&'a str>,
+}
+
 /// A counted connection or flow, whose bytes are added at its end.
 pub struct WorkloadConnection {
     bytes: Arc<Bounded<ByteLabels, Counter>>,
@@ -222,7 +230,17 @@ impl WorkloadMetrics {
     /// has its own throttle, so that a busy pair does not hide the others.
     pub(crate) fn audit(&self, table: &Table, client: IpAddr, to: SocketAddr, ruling: &Ruling) {
         let Some(denial) = ruling.denial.filter(|denial| *denial != Denial::UnknownPod) else { return };
-        let reason = denial.name();
+        self.report_audited(table, client, to, Audited { denial, policy: ruling.policy.as_deref(), host: None });
+    }
+
+    /// Like [`WorkloadMetrics::audit`], for traffic that an EgressPolicy in audit mode would deny.
+    pub(crate) fn audit_egress(&self, table: &Table, client: IpAddr, to: SocketAddr, ruling: &EgressRuling) {
+        let audited = Audited { denial: Denial::Egress, policy: Some(&ruling.policy), host: ruling.host.as_deref() };
+        self.report_audited(table, client, to, audited);
+    }
+
+    fn report_audited(&self, table: &Table, client: IpAddr, to: SocketAddr, audited: Audited<'_>) {
+        let reason = audited.denial.name();
         let source = workload_name(table, client);
         let labels = DenialLabels { source, destination: workload_name(table, to.ip()), reason };
         self.audited.get(&labels).inc();
@@ -238,9 +256,10 @@ impl WorkloadMetrics {
             tracing::warn!(
                 source = %pod_name(table, client),
                 destination = %pod_name(table, to.ip()),
+                host = audited.host.map(tracing::field::display),
                 port = to.port(),
                 reason,
-                policy = ruling.policy.as_deref().map(tracing::field::display),
+                policy = audited.policy.map(tracing::field::display),
                 suppressed,
                 "a policy in audit mode would deny this traffic"
             );

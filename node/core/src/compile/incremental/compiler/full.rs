@@ -50,6 +50,7 @@ impl Compiler {
                         | Kind::NamespaceMesh
                         | Kind::NetworkPolicy
                         | Kind::CLUSTER_NETWORK_POLICY
+                        | Kind::EGRESS_POLICY
                         | Kind::AuthorizationPolicy
                 )
         };
@@ -163,7 +164,8 @@ impl Compiler {
         // These kinds are not part of a full compilation.
         let apart = [ObjectKind::Pod, ObjectKind::Namespace, ObjectKind::Service, ObjectKind::ClusterNetworkPolicy];
         let known = known.filter(|object| !apart.contains(&object.kind));
-        let is_reported = |object: &ObjectRef| policies::KINDS.contains(&object.kind);
+        let is_reported =
+            |object: &ObjectRef| policies::KINDS.contains(&object.kind) || object.kind == ObjectKind::EgressPolicy;
         let known = known.filter(|object| !is_reported(object));
         let others: BTreeSet<ObjectRef> = known.filter(|object| !of_units.contains(*object)).cloned().collect();
         units.iter().for_each(|key| self.report_route(key));

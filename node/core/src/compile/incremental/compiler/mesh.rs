@@ -7,18 +7,19 @@ use super::{Compiler, Delta};
 use crate::compile::objects::convert;
 use crate::compile::policy::authorization::Coverage;
 use crate::compile::route::implicit;
-use crate::compile::{AmbientMode, ForeignPolicies, codes};
+use crate::compile::{AmbientMode, ForeignPolicies};
 use crate::object::{Object, ObjectChange, ObjectKind, ObjectRef, Spec};
 use crate::resource::{Pod, Resource, Route};
 use crate::snapshot::{BackendTarget, Key, Kind, feature};
 
 /// The kinds whose resources or statuses depend on [`MeshFeatures`].
-pub(super) const OF_MESH: [ObjectKind; 5] = [
+pub(super) const OF_MESH: [ObjectKind; 6] = [
     ObjectKind::Pod,
     ObjectKind::Namespace,
     ObjectKind::NetworkPolicy,
     ObjectKind::ClusterNetworkPolicy,
     ObjectKind::AuthorizationPolicy,
+    ObjectKind::EgressPolicy,
 ];
 
 /// The features in use that need information about pods, their labels and their namespaces' labels.
@@ -142,6 +143,7 @@ impl Compiler {
             }
         }
         self.compile_authorization(&changed, delta);
+        self.compile_egress(&changed, delta);
         for (name, mesh) in self.enrollments.take_changes() {
             self.put(delta, Key::new(Kind::NamespaceMesh, "", &name), mesh.map(Resource::NamespaceMesh));
         }
@@ -232,12 +234,8 @@ impl Compiler {
             }
             _ => None,
         };
-        let message =
-            "is not enforced by the peers of version 0.3.0 or earlier, which `meshctl peers` lists; upgrade them";
-        let is_ignored = resource.is_some() && self.enrollments.has_older_peers();
-        let finding = is_ignored.then(|| codes::CLUSTER_POLICY_IGNORED.at(name, "", message));
-        self.reports.set_findings(name, Vec::from_iter(finding));
         self.put(delta, key(Kind::CLUSTER_NETWORK_POLICY, name), resource);
+        self.report_cluster_policy(name);
     }
 }
 

@@ -13,7 +13,7 @@ use crate::resource::Resource;
 use crate::snapshot::{Key, Kind, LabelRequirement, Labels, NetworkPort, NetworkRule, PodPort, ServiceSelector};
 
 /// The kinds of backends whose selectors are compared with those of the policies.
-const SELECTING: [ObjectKind; 2] = [ObjectKind::Service, ObjectKind::InferencePool];
+pub(super) const SELECTING: [ObjectKind; 2] = [ObjectKind::Service, ObjectKind::InferencePool];
 
 /// The Gateways that have a network identity.
 #[derive(Debug, Default)]
@@ -41,46 +41,58 @@ impl Compiler {
         all: bool,
         delta: &Delta,
     ) {
+        let all = all || self.network_identities.has_changed;
         let mut namespaces: BTreeSet<Arc<str>> = BTreeSet::new();
-        for name in changed.filter(|name| name.kind == ObjectKind::NetworkPolicy || SELECTING.contains(&name.kind)) {
-            namespaces.insert(Arc::clone(&name.namespace));
-            if name.kind == ObjectKind::NetworkPolicy {
-                self.reports.set_findings(name, Vec::new());
+        let mut affects_cluster = all;
+        for name in changed {
+            match name.kind {
+                ObjectKind::NetworkPolicy => {
+                    namespaces.insert(Arc::clone(&name.namespace));
+                    self.reports.set_findings(name, Vec::new());
+                }
+                ObjectKind::ClusterNetworkPolicy => affects_cluster = true,
+                ObjectKind::Namespace => {
+                    namespaces.insert(Arc::clone(&name.name));
+                    affects_cluster |=
+                        self.world.objects.in_namespace(ObjectKind::Gateway, &name.name).next().is_some();
+                }
+                kind if SELECTING.contains(&kind) => drop(namespaces.insert(Arc::clone(&name.namespace))),
+                _ => {}
             }
         }
         let objects = &self.world.objects;
-        if all || self.network_identities.has_changed {
+        if all {
             namespaces.extend(objects.of(ObjectKind::NetworkPolicy).map(|it| Arc::clone(&it.meta.object.namespace)));
         } else {
             let before = delta.before.values().flatten().map(Box::as_ref);
             let routes = before.chain(delta.resources.values().flatten()).filter_map(super::route);
             namespaces.extend(routes.flat_map(ancestors::services).map(|service| Arc::clone(&service.namespace)));
         }
-        for namespace in namespaces {
-            let policies = Vec::from_iter(objects.in_namespace(ObjectKind::NetworkPolicy, &namespace));
+        for namespace in &namespaces {
+            let policies = Vec::from_iter(objects.in_namespace(ObjectKind::NetworkPolicy, namespace));
             if policies.is_empty() {
                 continue;
             }
-            let mut backends = SELECTING.into_iter().flat_map(|kind| objects.in_namespace(kind, &namespace));
+            let mut backends = SELECTING.into_iter().flat_map(|kind| objects.in_namespace(kind, namespace));
             let finding = backends.find_map(|backend| self.bypass(backend, &policies));
             for policy in policies {
                 let own = finding.iter().filter(|(name, _)| **name == policy.meta.object);
                 self.reports.set_findings(&policy.meta.object, own.map(|(_, finding)| finding.clone()).collect());
             }
         }
+        self.find_cluster_bypasses((!affects_cluster).then_some(namespaces));
+    }
+
+    /// The Gateways without an identity that lead to a Service.
+    pub(super) fn gateways_without_identity<'c>(&'c self, service: &'c Key) -> impl Iterator<Item = &'c Key> {
+        self.ancestors.of(service).filter(|gateway| !self.network_identities.gateways.contains(gateway))
     }
 
     /// The first policy that isolates a backend's pods, with its finding, if a Gateway without an identity leads there.
     fn bypass<'p>(&self, backend: &Object, policies: &[&'p Object]) -> Option<(&'p ObjectRef, Finding)> {
         let name = &backend.meta.object;
-        let (key, pods) = match &backend.spec {
-            Spec::Service(service) => {
-                (Key::new(Kind::Service, &name.namespace, &name.name), Cow::Borrowed(service.selector.as_ref()?))
-            }
-            Spec::InferencePool(pool) => (inference_pools::service_key(name), Cow::Owned(pool.selector())),
-            _ => return None,
-        };
-        let gateway = self.ancestors.of(&key).find(|gateway| !self.network_identities.gateways.contains(gateway))?;
+        let (key, pods) = selected_pods(backend)?;
+        let gateway = self.gateways_without_identity(&key).next()?;
         let labels = pod_labels(&pods);
         let isolating = Vec::from_iter(
             policies.iter().filter_map(|policy| Some((&policy.meta.object, ingress_rules(policy, &labels)?))),
@@ -89,25 +101,42 @@ impl Compiler {
         let admits_anyone =
             !open.is_empty() && pods.target_ports.iter().all(|(_, port)| open.iter().any(|rule| may_cover(rule, port)));
         let (policy, _) = isolating.first().filter(|_| !admits_anyone)?;
-        let kind = if gateway.namespace.is_empty() { ObjectKind::IngressClass } else { ObjectKind::Gateway };
-        let gateway = ObjectRef::new(kind, &gateway.namespace, &gateway.name);
-        let message = format!(
-            "isolates the pods of {name}, but {gateway} reaches them all the same; to apply NetworkPolicies to its traffic, \
-             set spec.networkPolicy in the GatewayParameters of the class"
-        );
-        Some((policy, codes::NETWORK_POLICY_BYPASSED.at(policy, "spec.ingress", message)))
+        Some((policy, bypass_finding(policy, name, gateway)))
     }
 }
 
+/// The key by which routes name a backend, and its pods.
+pub(super) fn selected_pods(backend: &Object) -> Option<(Key, Cow<'_, ServiceSelector>)> {
+    let name = &backend.meta.object;
+    match &backend.spec {
+        Spec::Service(service) => {
+            Some((Key::new(Kind::Service, &name.namespace, &name.name), Cow::Borrowed(service.selector.as_ref()?)))
+        }
+        Spec::InferencePool(pool) => Some((inference_pools::service_key(name), Cow::Owned(pool.selector()))),
+        _ => None,
+    }
+}
+
+pub(super) fn bypass_finding(policy: &ObjectRef, backend: &ObjectRef, gateway: &Key) -> Finding {
+    let kind = if gateway.namespace.is_empty() { ObjectKind::IngressClass } else { ObjectKind::Gateway };
+    let gateway = ObjectRef::new(kind, &gateway.namespace, &gateway.name);
+    let policies = if policy.kind == ObjectKind::NetworkPolicy { "NetworkPolicies" } else { "ClusterNetworkPolicies" };
+    let message = format!(
+        "isolates the pods of {backend}, but {gateway} reaches them all the same; to apply {policies} to its traffic, \
+         set spec.networkPolicy in the GatewayParameters of the class"
+    );
+    codes::NETWORK_POLICY_BYPASSED.at(policy, "spec.ingress", message)
+}
+
 /// The labels that all pods of a Service have.
-fn pod_labels(pods: &ServiceSelector) -> Labels {
+pub(super) fn pod_labels(pods: &ServiceSelector) -> Labels {
     let requirements = pods.labels.requirements.iter().cloned();
     let label = |it| if let LabelRequirement::In(name, mut values) = it { Some((name, values.pop()?)) } else { None };
     requirements.filter_map(label).collect()
 }
 
 /// A name and a number may be the same port, which only a pod could tell.
-fn may_cover(rule: &NetworkRule, port: &PodPort) -> bool {
+pub(super) fn may_cover(rule: &NetworkRule, port: &PodPort) -> bool {
     let may_match = |listed: &NetworkPort| match (listed, port) {
         (NetworkPort::Numbers(_, first, last), PodPort::Number(number)) => (first..=last).contains(&number),
         (NetworkPort::Named(_, listed), PodPort::Name(name)) => **listed == **name,
@@ -116,7 +145,7 @@ fn may_cover(rule: &NetworkRule, port: &PodPort) -> bool {
     rule.ports.is_empty() || rule.ports.iter().any(may_match)
 }
 
-fn ingress_rules<'p>(policy: &'p Object, pod: &Labels) -> Option<&'p [NetworkRule]> {
+pub(super) fn ingress_rules<'p>(policy: &'p Object, pod: &Labels) -> Option<&'p [NetworkRule]> {
     let Spec::NetworkPolicy(policy) = &policy.spec else { return None };
     policy.ingress.as_deref().filter(|_| !policy.audit && policy.pods.selects(pod))
 }

@@ -11,7 +11,7 @@ use crate::compile::route::routes;
 use crate::intent::PolicyTarget;
 use crate::object::{Object, ObjectKind, ObjectRef, Spec};
 use crate::resource::Resource;
-use crate::snapshot::{AuthorizationTarget, Key, Kind, LabelSelector};
+use crate::snapshot::{AuthorizationTarget, Key, Kind, LabelSelector, NetworkIdentity};
 
 /// A policy of any kind. It has no secret.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -89,7 +89,7 @@ impl Compiler {
         }
         let all = ObjectKind::ALL.iter().filter(|kind| kind.is_policy()).flat_map(|kind| self.names_of(*kind));
         if name.kind == ObjectKind::Namespace {
-            return all.filter(|policy| policy.namespace == name.name).cloned().collect();
+            return all.filter(|policy| self.is_policy_of_namespace(policy, &name.name)).cloned().collect();
         }
         let Some(object) = self.declared(name) else { return BTreeSet::new() };
         let related = self.related_objects(object);
@@ -112,6 +112,23 @@ impl Compiler {
         found
     }
 
+    /// Whether a policy is in a namespace or, as a ClusterNetworkPolicy, selects it. One that is unreadable may select any.
+    pub fn is_policy_of_namespace(&self, policy: &ObjectRef, namespace: &str) -> bool {
+        match self.declared(policy).map(|policy| &policy.spec) {
+            Some(Spec::ClusterNetworkPolicy(cluster)) => self.selects_namespace(&cluster.namespaces, namespace),
+            _ => !policy.kind.is_namespaced() || *policy.namespace == *namespace,
+        }
+    }
+
+    /// Whether a selector matches a namespace. One that a source folder does not declare has only the label with its name.
+    pub(super) fn selects_namespace(&self, selector: &LabelSelector, namespace: &str) -> bool {
+        let declared = self.world.objects.get(ObjectKind::Namespace, "", namespace);
+        selector.selects_by(|label| match label {
+            NetworkIdentity::NAMESPACE_NAME => Some(namespace),
+            _ => declared?.meta.labels.get(label),
+        })
+    }
+
     /// Whether a policy's selectors match a pod.
     fn is_subject(&self, policy: &Object, pod: &Object) -> bool {
         let namespace = &pod.meta.object.namespace;
@@ -119,8 +136,7 @@ impl Compiler {
             return policy.meta.object.namespace == *namespace
                 && pod_selector(policy).is_some_and(|it| selects(it, pod));
         };
-        let namespace = self.world.objects.get(ObjectKind::Namespace, "", namespace);
-        cluster.namespaces.selects_by(|name| namespace?.meta.labels.get(name)) && selects(&cluster.pods, pod)
+        self.selects_namespace(&cluster.namespaces, namespace) && selects(&cluster.pods, pod)
     }
 
     /// The object itself, its Gateways and its backends.
@@ -180,6 +196,7 @@ fn selected(what: &str, selector: &LabelSelector) -> String {
 fn pod_selector(policy: &Object) -> Option<&LabelSelector> {
     match &policy.spec {
         Spec::NetworkPolicy(policy) => Some(&policy.pods),
+        Spec::EgressPolicy(declared) => Some(&declared.policy.pods),
         Spec::AuthorizationPolicy(declared) => match &declared.policy.target {
             AuthorizationTarget::Pods(selector) => Some(selector),
             AuthorizationTarget::Gateways(_) => None,
@@ -241,6 +258,10 @@ fn effects(object: &Object) -> Vec<String> {
             (!policy.ingress.is_empty()).then(|| rule_count("ingress", policy.ingress.len())),
             (!policy.egress.is_empty()).then(|| rule_count("egress", policy.egress.len())),
             note(policy.audit, "audit only"),
+        ],
+        Spec::EgressPolicy(declared) => vec![
+            Some(rule_count("allow outside", declared.policy.allow.len())),
+            note(declared.policy.audit, "audit only"),
         ],
         Spec::BackendTlsPolicy(policy) => vec![Some(format!("TLS to {}", policy.hostname))],
         Spec::BackendTrafficPolicy(policy) => {

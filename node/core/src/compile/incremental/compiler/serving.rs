@@ -59,6 +59,7 @@ impl Compiler {
             Spec::Pod(_) => unless_published(Kind::Workload, "it is not running, or no policy or mesh route needs it"),
             Spec::NetworkPolicy(_) => unless_published(Kind::NetworkPolicy, LEFT_TO_POD_NETWORK),
             Spec::ClusterNetworkPolicy(_) => unless_published(Kind::CLUSTER_NETWORK_POLICY, LEFT_TO_POD_NETWORK),
+            Spec::EgressPolicy(_) => unless_published(Kind::EGRESS_POLICY, "no pod is in the ambient mesh"),
             _ if policies::KINDS.contains(&name.kind) => self.unused_policy_or_backend(name),
             _ if name.kind.is_route() => self.unserved_route(object),
             _ if name.kind.is_referenced_data() => self.unused_secret(name),

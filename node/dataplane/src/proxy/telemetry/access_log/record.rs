@@ -45,7 +45,7 @@ pub struct Record {
     pub backend: Option<String>,
     /// HTTP method.
     pub method: String,
-    /// Requested host.
+    /// Requested host. For a connection or flow that an EgressPolicy has checked, the name that the pod looked up.
     pub host: String,
     /// Requested path, normalized and before any rewrite. The query is left out, because it may contain secrets.
     pub path: String,
@@ -132,10 +132,10 @@ impl Record {
 pub struct LogOutcome {
     /// `error` if meshgate or a backend failed, `warn` if a policy denied the traffic, otherwise `info`.
     pub level: &'static str,
-    /// `denied` if the check of a network policy or an AuthorizationPolicy failed, otherwise `allowed`.
+    /// `denied` if the check of a network policy, an AuthorizationPolicy or an EgressPolicy failed, otherwise `allowed`.
     pub decision: &'static str,
-    /// Kind of the policy that denied the traffic, if this peer knows it: `NetworkPolicy`, `ClusterNetworkPolicy` or
-    /// `AuthorizationPolicy`.
+    /// Kind of the policy that denied the traffic, if this peer knows it: `NetworkPolicy`, `ClusterNetworkPolicy`,
+    /// `AuthorizationPolicy` or `EgressPolicy`.
     pub policy: Option<&'static str>,
 }
 
