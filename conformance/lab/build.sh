@@ -2,7 +2,7 @@
 # Builds programs and images into the cache. A target is a function build_NAME
 # and folders of sources; it is built when either has changed since its stamp.
 
-targets=(tools lab balancer runtime coredns crds echo curl cert-manager protocols login dex ext-authz netpol suite-v1.6.3 suite-v1.7.0)
+targets=(tools lab balancer runtime coredns crds echo curl cert-manager protocols login dex ext-authz netpol cluster-netpol suite-v1.6.3 suite-v1.7.0)
 bare_targets=(tools lab balancer runtime)
 cluster_targets=("${bare_targets[@]}" coredns crds)
 # For large programs whose speed does not matter: it halves the build. The standard library stays as it is cached.
@@ -47,6 +47,7 @@ stamp_of() { # TARGET : the same in every checkout
     lab) folder="lab/main.go lab/go.mod lab/go.sum" ;;
     balancer) folder="lab/balancer lab/go.mod" ;;
     netpol) folder="lab/netpol lab/go.mod" ;;
+    cluster-netpol) folder="cluster-netpol lab/netpol/agnhost" ;;
     echo) folder="suite-v1.6.3 echo-advanced" ;;
     curl) folder=tools ;;
     ext-authz) folder=echo-advanced ;;
@@ -161,6 +162,18 @@ build_netpol() {
   place lab agnhost ./netpol/agnhost
   name=$("$bin/netpol" -image)
   pack agnhost.tar -tag "$name" -entrypoint /agnhost "$bin/agnhost=/agnhost" # as root, for ports 80 and 81
+}
+build_cluster-netpol() {
+  local folder name file files=()
+  ( cd cluster-netpol && nice go test -c -vet=off -ldflags='-s -w' "${unoptimized[@]}" -o "$bin/.cluster-netpol" . )
+  mv "$bin/.cluster-netpol" "$bin/cluster-netpol"
+  folder=$(cd cluster-netpol && go list -m -f '{{.Dir}}' sigs.k8s.io/network-policy-api)
+  # The experimental channel has named ports.
+  install -D -m 644 "$folder"/config/crd/experimental/*_clusternetworkpolicies.yaml "$crds/cluster-network-policy.yaml"
+  place lab agnhost ./netpol/agnhost
+  name=$(awk '$1 == "image:" {print $2; exit}' "$folder/conformance/base/manifests.yaml")
+  for file in /bin/bash $(ldd /bin/bash | grep -oE '/\S+\.so[^ ]*'); do files+=("$file=$file"); done
+  pack cluster-agnhost.tar -tag "$name" -entrypoint /agnhost -cmd pause "$bin/agnhost=/agnhost" "${files[@]}"
 }
 build_suite-v1.6.3() { test_binary v1.6.3; }
 build_suite-v1.7.0() { # its sources need the language of Go 1.27

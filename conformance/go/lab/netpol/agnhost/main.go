@@ -1,9 +1,11 @@
-// Command agnhost stands in for Kubernetes' test image of that name, as far as the NetworkPolicy specs use it:
+// Command agnhost stands in for Kubernetes' test image of that name, as far as the tests of network policies use it:
 //
 //	agnhost serve-hostname --tcp|--udp --http=false --port PORT
 //	agnhost connect HOST:PORT --timeout=DURATION --protocol=tcp|udp
+//	agnhost pause|porter|netexec
 //
-// As in the original, a TCP probe only connects, and a UDP probe waits for a response.
+// As in the original, a TCP probe only connects, and a UDP probe waits for a response. The pods of the
+// ClusterNetworkPolicy tests start porter and netexec, but only tests that send SCTP call them, so both just pause.
 package main
 
 import (
@@ -12,6 +14,8 @@ import (
 	"log"
 	"net"
 	"os"
+	"os/signal"
+	"slices"
 	"syscall"
 	"time"
 )
@@ -22,11 +26,15 @@ func main() {
 	case len(os.Args) > 1 && os.Args[1] == "serve-hostname":
 		log.Fatal(serve(os.Args[2:]))
 	case len(os.Args) > 2 && os.Args[1] == "connect":
-		if err := connect(os.Args[2], os.Args[3:]); err != nil {
+		if err := connect(os.Args[2:]); err != nil {
 			log.Fatalf("%s: %v", kind(err), err)
 		}
+	case len(os.Args) > 1 && slices.Contains([]string{"pause", "porter", "netexec"}, os.Args[1]):
+		stop := make(chan os.Signal, 1)
+		signal.Notify(stop, syscall.SIGINT, syscall.SIGTERM)
+		<-stop
 	default:
-		log.Fatal("usage: agnhost serve-hostname FLAG... | connect HOST:PORT FLAG...")
+		log.Fatal("usage: agnhost serve-hostname FLAG... | connect HOST:PORT FLAG... | pause")
 	}
 }
 
@@ -80,12 +88,17 @@ func serveUDP(port int, response []byte) error {
 	}
 }
 
-// connect succeeds if a TCP connection opens in time, or a UDP server responds.
-func connect(address string, arguments []string) error {
+// connect succeeds if a TCP connection opens in time, or a UDP server responds. Flags may precede or follow the address.
+func connect(arguments []string) error {
 	flags := flag.NewFlagSet("connect", flag.ExitOnError)
 	timeout := flags.Duration("timeout", time.Second, "for the connection and the response together")
 	protocol := flags.String("protocol", "tcp", "tcp or udp")
 	_ = flags.Parse(arguments) // exits on an error
+	if flags.NArg() == 0 {
+		return errors.New("connect needs an address")
+	}
+	address := flags.Arg(0)
+	_ = flags.Parse(flags.Args()[1:])
 	dialer := net.Dialer{Deadline: time.Now().Add(*timeout)}
 	connection, err := dialer.Dial(*protocol, address)
 	// The handshake has completed. The specs repeat a probe until it fails, so one early reset would pass for a denial.
@@ -109,7 +122,7 @@ func connect(address string, arguments []string) error {
 	return err
 }
 
-// kind is the original's word for a failure. The specs log it, and judge by the exit status.
+// kind is the original's word for a failure. The ClusterNetworkPolicy tests accept only TIMEOUT as a denial.
 func kind(err error) string {
 	switch {
 	case os.IsTimeout(err):
