@@ -110,11 +110,15 @@ impl Answer {
         Ok(Answer { question, response, is_offline: manifests.is_some() })
     }
 
-    /// Why EgressPolicies do not apply.
+    /// Why EgressPolicies do not apply, or their verdict cannot be told.
     fn obstacle(&self) -> Option<String> {
         match self.response.verdict.as_str() {
             "inside" => Some(format!("{} is in the cluster, so EgressPolicies do not apply to it", self.question.host)),
             "no_pod" => Some(format!("no known pod has the address {}; use --service-account", self.question.source)),
+            _ if self.has_policies() && self.address().is_none() && !self.question.host.contains('.') => Some(format!(
+                "EgressPolicies see {} only with the search domain that completes it; give its full name",
+                self.question.host
+            )),
             _ => None,
         }
     }

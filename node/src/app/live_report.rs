@@ -38,12 +38,16 @@ pub(super) fn follow_live(
     let captured = captured.unwrap_or_default();
     let (mut capture, mut failed_pods) = (captured.follow(), pods.failures());
     let mut limited_pods = pods.limitations();
+    let (captured_pods, mut pods_changed) = (pods.clone(), pods.changes());
     tasks.spawn_ok("live report", async move {
         loop {
             let table = applied.borrow().as_ref().map(|applied| Arc::clone(&applied.table));
             let sealing =
                 table.as_ref().zip(gateway_keys.as_ref()).and_then(|(it, keys)| without_sealing_key(it, keys));
             let lacks_sealing_key = sealing.is_some();
+            pods_changed.mark_unchanged();
+            let unapplied = table.as_ref().map(|it| captured_pods.unapplied_egress_policies(it)).unwrap_or_default();
+            let awaits_helper = !unapplied.is_empty();
             let report = {
                 let now = edge.borrow_and_update();
                 let error = |error: &edge::BindError| replicate::BindError {
@@ -54,7 +58,7 @@ pub(super) fn follow_live(
                     message: error.message.clone(),
                 };
                 let certificates = table.iter().flat_map(|table| without_key(&now.missing_keys, table.listening()));
-                let held = sealing.into_iter().chain(certificates).collect();
+                let held = sealing.into_iter().chain(certificates).chain(unapplied).collect();
                 let wanted = table.is_some_and(|table| !table.captured().is_empty());
                 let problem = match off {
                     true => wanted.then(|| OFF.to_owned()),
@@ -76,6 +80,7 @@ pub(super) fn follow_live(
                 Ok(()) = capture.changed() => {}
                 Ok(()) = failed_pods.changed() => {}
                 Ok(()) = limited_pods.changed() => {}
+                Ok(()) = pods_changed.changed(), if awaits_helper => {}
                 Ok(()) = persist_failed.changed() => {}
                 () = tokio::time::sleep(KEY_POLL_INTERVAL), if lacks_sealing_key => {}
             }

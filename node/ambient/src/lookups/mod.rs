@@ -24,7 +24,7 @@ use rustix::io::Errno;
 
 use self::journal::{Entry, Journal};
 use self::records::Records;
-use self::response::Ignored;
+use self::response::{Answer, Ignored};
 use self::streams::{Flag, Segment, Streams};
 use crate::network::{DnsPacket, Logged, PacketQueue};
 use crate::protocol::NamespaceId;
@@ -122,6 +122,15 @@ impl Lookups {
     /// The hosts whose lookups have returned an address, the latest first.
     pub fn hosts_of(&self, address: IpAddr) -> Vec<Arc<str>> {
         self.state.lock().records.hosts_of(address)
+    }
+
+    /// Notes that the pod has dialled an address of a host, so that the record is not evicted.
+    pub fn renew(&self, address: IpAddr, host: &str) {
+        let mut state = self.state.lock();
+        if state.records.is_aging(address, host) {
+            let answer = Answer { hosts: vec![host.to_owned()], addresses: vec![address] };
+            state.record(Entry::Answer(answer), &|host| self.is_listed(host), &|_| {});
+        }
     }
 
     /// Takes in what the node's other processes have recorded.

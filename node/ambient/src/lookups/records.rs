@@ -14,58 +14,60 @@ pub(super) const MAX_RECORDS: usize = 4096;
 /// How many records are evicted at a time, so that a lookup rarely sorts them.
 const EVICTED: usize = MAX_RECORDS / 8;
 
+/// A use renews a record only once this many others have come after it, because each renewal is written to the journal.
+const RENEWED_AFTER: u64 = MAX_RECORDS as u64 / 4;
+
 #[derive(Debug, Default)]
 pub(super) struct Records {
     /// The hosts of each address, the latest lookup last.
     by_address: HashMap<IpAddr, Vec<Record>>,
     count: usize,
-    /// Counts the uses of records.
+    /// Counts the records that were added or renewed.
     clock: u64,
 }
 
 #[derive(Debug)]
 struct Record {
     host: Arc<str>,
-    last_used: u64,
+    renewed: u64,
 }
 
 impl Records {
-    /// Returns whether the answer has anything new. `is_listed` tells the hosts that are evicted last.
+    /// Returns whether a record is new or renewed. `is_listed` tells the hosts that are evicted last.
     pub(super) fn add(&mut self, answer: &Answer, is_listed: &dyn Fn(&str) -> bool) -> bool {
-        let mut is_new = false;
+        let before = self.clock;
         for host in answer.hosts.iter().map(|host| Arc::<str>::from(host.as_str())) {
             for address in &answer.addresses {
                 if self.count >= MAX_RECORDS {
                     self.evict(is_listed);
                 }
                 let records = self.by_address.entry(*address).or_default();
-                match records.iter().position(|record| record.host == host) {
-                    Some(at) => drop(records.remove(at)),
-                    None => (self.count, is_new) = (self.count + 1, true),
-                }
-                self.clock += 1;
-                records.push(Record { host: Arc::clone(&host), last_used: self.clock });
+                let known = records.iter().position(|record| record.host == host).map(|at| records.remove(at));
+                self.count += usize::from(known.is_none());
+                records.push(known.filter(|record| self.clock - record.renewed < RENEWED_AFTER).unwrap_or_else(|| {
+                    self.clock += 1;
+                    Record { host: Arc::clone(&host), renewed: self.clock }
+                }));
             }
         }
-        is_new
+        self.clock != before
     }
 
-    /// The hosts of an address that is dialled, the latest lookup first.
-    pub(super) fn hosts_of(&mut self, address: IpAddr) -> Vec<Arc<str>> {
-        let mut hosts = Vec::new();
-        for record in self.by_address.get_mut(&address).into_iter().flatten() {
-            self.clock += 1;
-            record.last_used = self.clock;
-            hosts.push(Arc::clone(&record.host));
-        }
-        hosts.reverse();
-        hosts
+    /// The hosts of an address, the latest lookup first.
+    pub(super) fn hosts_of(&self, address: IpAddr) -> Vec<Arc<str>> {
+        self.by_address.get(&address).into_iter().flatten().rev().map(|record| Arc::clone(&record.host)).collect()
     }
 
-    /// All records, the least recently used first.
+    /// Whether [`Records::add`] would renew this record.
+    pub(super) fn is_aging(&self, address: IpAddr, host: &str) -> bool {
+        let mut records = self.by_address.get(&address).into_iter().flatten();
+        records.any(|record| *record.host == *host && self.clock - record.renewed >= RENEWED_AFTER)
+    }
+
+    /// All records, the least recently renewed first.
     pub(super) fn answers(&self) -> Vec<Answer> {
         let mut all = Vec::from_iter(self.all());
-        all.sort_unstable_by_key(|(_, record)| record.last_used);
+        all.sort_unstable_by_key(|(_, record)| record.renewed);
         let answer =
             |(address, record): (_, &Record)| Answer { hosts: vec![record.host.to_string()], addresses: vec![address] };
         all.into_iter().map(answer).collect()
@@ -78,7 +80,7 @@ impl Records {
     fn evict(&mut self, is_listed: &dyn Fn(&str) -> bool) {
         let mut listed = HashMap::new();
         let mut rank = |record: &Record| {
-            (*listed.entry(Arc::clone(&record.host)).or_insert_with(|| is_listed(&record.host)), record.last_used)
+            (*listed.entry(Arc::clone(&record.host)).or_insert_with(|| is_listed(&record.host)), record.renewed)
         };
         let mut ranks = Vec::from_iter(self.all().map(|(_, record)| rank(record)));
         let (_, &mut lowest_kept, _) = ranks.select_nth_unstable(EVICTED);

@@ -178,6 +178,24 @@ fn records_and_their_journal_are_bounded_and_listed_hosts_go_last() {
 }
 
 #[test]
+fn a_record_that_is_dialled_or_looked_up_again_outlasts_later_ones_also_after_a_restart() {
+    let folder = tempfile::tempdir().unwrap();
+    let process = Process::new(Some(folder.path()), 1);
+    let look_up = |number| process.datagram("listed.example", [at("listed.example", number)]);
+    for number in 0..MAX_RECORDS + 500 {
+        look_up(number);
+        if number % 500 == 0 {
+            process.lookups.renew(address(0).into(), "listed.example");
+            look_up(1);
+        }
+    }
+    for process in [Process::new(Some(folder.path()), 1), process] {
+        assert_eq!([process.hosts(0), process.hosts(1)], [["listed.example"]; 2]);
+        assert_eq!(process.hosts(2), NOTHING);
+    }
+}
+
+#[test]
 fn a_journal_of_this_version_stays_readable() {
     let folder = tempfile::tempdir().unwrap();
     let journal = r#"{"pod":"shop/cart 1"}

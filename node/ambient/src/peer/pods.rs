@@ -1,6 +1,6 @@
 //! The pods that are captured on this node, as the data path sees them.
 
-use std::collections::{BTreeSet, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,6 +8,7 @@ use std::{fmt, io};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use meshgate_core::snapshot::{Key, MeshMode, Sandbox, Transport};
+use meshgate_core::table::{EgressMode, HeldResource, OutsideDestination, Table};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -55,6 +56,8 @@ pub(super) struct View {
     pub mesh_scopes: HashMap<IpAddr, MeshScope>,
     /// See [`CapturedPods::lacks_queues`].
     pub lacks_queues: bool,
+    /// The pods whose rules enforce no EgressPolicy, each with one of its addresses and the mode that they have.
+    pub unenforced: Vec<(Key, IpAddr, Option<EgressMode>)>,
     pub node: NodeStatus,
 }
 
@@ -183,6 +186,26 @@ impl CapturedPods {
     /// Whether this process is passive, and still needs the queues that have the DNS responses of pods with an EgressPolicy.
     pub fn lacks_queues(&self) -> bool {
         self.0.view.load().lacks_queues
+    }
+
+    /// The table's EgressPolicies that select a pod whose rules the helper has not changed yet.
+    pub fn unapplied_egress_policies(&self, table: &Table) -> Vec<HeldResource> {
+        let mut policies = BTreeMap::new();
+        let view = self.0.view.load();
+        for (key, address, applied) in view.unenforced.iter().filter(|it| table.egress_mode_in(&it.0.namespace) > it.2)
+        {
+            let Some((_, pod)) = table.workload(*address).filter(|(owner, _)| *owner == key) else { continue };
+            if table.egress_of(&key.namespace, &pod.labels).map(|egress| egress.mode()) > *applied {
+                let anywhere = OutsideDestination::on_port(Transport::Tcp, 0);
+                let selecting = table.explain_egress(&key.namespace, &pod.labels, &anywhere).policies;
+                policies.extend(selecting.into_iter().map(|policy| (policy, &key.name)));
+            }
+        }
+        let held = |(key, pod): (&Key, _)| HeldResource {
+            key: key.clone(),
+            reason: format!("the helper has not applied it to pod {pod} yet"),
+        };
+        policies.into_iter().map(held).collect()
     }
 
     /// The node's sandboxes. `None` while the helper does not report them.

@@ -1,5 +1,7 @@
 //! Keeps the captured pods and their listeners in line with the desired state and the helper's report.
 
+mod egress;
+
 use std::collections::BTreeMap;
 use std::io;
 use std::net::IpAddr;
@@ -163,52 +165,6 @@ impl Roster {
         }
     }
 
-    fn maintain_lookups(&mut self, state: Option<&State>, reported: bool) {
-        for (name, entry) in &mut self.pods {
-            let now = self.report.pods.get(name);
-            let desired = state.map_or(now.map(|now| &now.desired), |state| state.pods.get(name));
-            entry.pod.lookups.set_recording(desired.is_some_and(|pod| pod.egress.is_some()));
-            let now = now.filter(|now| reported && now.problem.is_none());
-            let current = now.map(|now| (self.report.instance, now.listeners));
-            if let Some((_, queue)) = entry.spare_queue.take_if(|(version, _)| current.is_some_and(|it| it != *version))
-            {
-                entry.pod.lookups.finish_queue(&queue);
-            }
-        }
-        if let Some(state) = state.filter(|_| reported)
-            && std::mem::take(&mut self.has_stale_journals)
-        {
-            self.lookups.remove_unless(|address| state.pods.values().any(|pod| pod.addresses.contains(&address)));
-        }
-    }
-
-    async fn fetch_spare_queues(&mut self) {
-        for (name, entry) in &mut self.pods {
-            let lacks_queue = entry.spare_queue.is_none() && entry.pod.lookups.is_recording();
-            let Some(now) = self.report.pods.get(name).filter(|now| lacks_queue && now.problem.is_none()) else {
-                continue;
-            };
-            match queue_of(&entry.pod, now).await {
-                Ok(queue) => entry.spare_queue = queue.map(|it| ((self.report.instance, now.listeners), Arc::new(it))),
-                Err(error) if error.kind() == io::ErrorKind::TimedOut => return,
-                // The next update asks again.
-                Err(_) => {}
-            }
-        }
-    }
-
-    /// Whether a passive process would lose DNS responses if it took over now.
-    fn lacks_spare_queues(&self, helper: &Helper) -> bool {
-        let lacks_queue = |(name, entry): (&String, &Entry)| {
-            let has_one = self.report.pods.get(name).is_some_and(|now| now.has_queue);
-            has_one && entry.spare_queue.is_none() && entry.pod.lookups.is_recording()
-        };
-        match helper {
-            Helper::Reported(_) => self.pods.iter().any(lacks_queue),
-            Helper::Awaited | Helper::Unreachable(_) => self.lookups.has_journals(),
-        }
-    }
-
     async fn fetch_listeners(&mut self) {
         for (name, entry) in &mut self.pods {
             let Some(now) = self.report.pods.get(name).filter(|now| now.problem.is_none()) else { continue };
@@ -238,6 +194,7 @@ impl Roster {
     fn view(&self, state: Option<&Arc<State>>, helper: &Helper) -> View {
         let mut view = View { fallbacks: self.fallbacks, node: node_status(helper), ..View::default() };
         view.lacks_queues = state.is_none() && self.lacks_spare_queues(helper);
+        view.unenforced = self.unenforced_pods();
         for Entry { pod, .. } in self.pods.values() {
             view.by_address.extend(pod.addresses.iter().map(|address| (*address, Arc::clone(pod))));
         }
@@ -277,11 +234,6 @@ impl Roster {
             view.sandboxes.insert(key(name), local);
         }
         view
-    }
-
-    /// Whether the helper ignores a pod's EgressPolicies.
-    fn has_dropped_egress(&self, name: &str, desired: &DesiredPod) -> bool {
-        desired.egress.is_some() && !self.report.knows_egress && self.report.pods.contains_key(name)
     }
 
     fn serves(&self, name: &str, sandbox: &SandboxReport, state: &State) -> bool {

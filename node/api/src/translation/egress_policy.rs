@@ -79,6 +79,9 @@ fn host(field: &str, name: String, check: &mut Checker) -> Option<String> {
         return None;
     }
     check.text(field, &name, &pattern::HOSTNAME);
+    let advice =
+        "matches no lookup that a search domain completes; write the full name, as in db.shop.svc.cluster.local";
+    check.advise(field, &name, (!name.contains('.') && !check.refused).then(|| advice.to_owned()));
     Some(name)
 }
 

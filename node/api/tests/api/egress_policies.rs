@@ -128,6 +128,13 @@ fn an_invalid_policy_names_its_field_and_allows_its_own_pods_nothing() {
 }
 
 #[test]
+fn a_name_without_a_domain_gets_a_warning() {
+    let findings = translate(for_cart("one", json!([{"hosts": ["db.example", "db"]}])), "").findings;
+    let found = Vec::from_iter(findings.iter().map(|finding| (finding.code, finding.field.as_str())));
+    assert_eq!(found, [("MG0018", "spec.allow[0].hosts[1]")]);
+}
+
+#[test]
 fn a_policy_without_a_readable_selector_closes_its_namespace() {
     for selector in [Value::Null, json!("cart"), json!({"matchExpressions": [{"key": "app", "operator": "Is"}]})] {
         let mesh = Mesh::of(&[policy("one", json!({"podSelector": selector, "allow": [{"hosts": ["api.example"]}]}))]);

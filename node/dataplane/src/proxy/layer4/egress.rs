@@ -13,6 +13,7 @@ use super::session_stats::SessionStats;
 use crate::proxy::state::context::{LocalState, ProxyContext};
 use crate::proxy::state::plain_text::may_be_unpublished;
 use crate::proxy::telemetry::metrics::OK;
+use crate::proxy::telemetry::watch::{Call, CallProtocol};
 use crate::proxy::telemetry::workload_metrics::TrafficPath;
 
 /// How long a denial waits for DNS responses that the pod has got, but that are not recorded yet. During a handover, this
@@ -22,6 +23,9 @@ const DENIAL_WAIT: Duration = Duration::from_secs(5);
 const AUDIT_WAIT: Duration = Duration::from_millis(20);
 /// The least time between two checks of waiting traffic. It grows with the wait.
 const MIN_POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The most names of one address that are reported to `meshctl policy suggest`.
+const MAX_SUGGESTED_HOSTS: usize = 32;
 
 /// What EgressPolicies say about a connection or flow.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -91,6 +95,7 @@ impl Dialled {
         to.address = Some(self.to.ip());
         to.hosts = pod.lookups().hosts_of(self.to.ip());
         let ruling = policies.authorize(&to);
+        ruling.host.iter().for_each(|host| pod.lookups().renew(self.to.ip(), host));
         match ruling.verdict {
             EgressVerdict::Denied if may_be_unpublished(context, table, self.to.ip()) => Egress::Unknown,
             EgressVerdict::Audited if may_be_unpublished(context, table, self.to.ip()) => Egress::Unrestricted,
@@ -125,6 +130,19 @@ impl Dialled {
             sni: None,
             tls_version: None,
         };
+        if reason == OK && local.recorder.interest().calls() {
+            self.report_other_hosts(local, &info, &table);
+        }
         SessionStats::report_egress(local, &info, reason, ruling);
+    }
+
+    /// A packet does not tell which of its address's names the pod has meant, so a suggested policy must list them all.
+    fn report_other_hosts(&self, local: &LocalState, info: &SessionInfo, table: &Table) {
+        let Some(pod) = local.context().pods.get(self.client) else { return };
+        let protocol = if self.transport == Transport::Udp { CallProtocol::Udp } else { CallProtocol::Tcp };
+        let call = Call { gateway: &info.gateway, client: self.client, to: self.to, protocol };
+        for host in pod.lookups().hosts_of(self.to.ip()).iter().take(MAX_SUGGESTED_HOSTS) {
+            local.recorder.record_outside_call(call, host, table);
+        }
     }
 }

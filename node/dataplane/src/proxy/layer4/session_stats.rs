@@ -169,6 +169,10 @@ impl SessionStats {
         let waited = if self.connected == 0 { 0 } else { self.connected.saturating_sub(self.started) / 1_000 };
         let sent = BodyBytes::default();
         sent.0.store(self.moved.sent, std::sync::atomic::Ordering::Relaxed);
+        let mut judged = LogOutcome::by(self.reason, !BENIGN_REASONS.contains(&self.reason));
+        if self.egress == Some(EgressVerdict::Audited) {
+            judged.decision = EgressVerdict::Audited.name();
+        }
         Record {
             ts: timestamp(context.clock.wall()),
             kind: protocol_label(info.protocol),
@@ -204,7 +208,7 @@ impl SessionStats {
             tls_version: info.tls_version,
             sni: info.sni.as_deref().map(|name| text(name.as_bytes())),
             reason: self.reason,
-            judged: LogOutcome::by(self.reason, !BENIGN_REASONS.contains(&self.reason)),
+            judged,
             epoch: head.epoch,
             rev: head.rev,
             trace_id: None,

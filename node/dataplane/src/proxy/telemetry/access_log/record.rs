@@ -132,7 +132,8 @@ impl Record {
 pub struct LogOutcome {
     /// `error` if meshgate or a backend failed, `warn` if a policy denied the traffic, otherwise `info`.
     pub level: &'static str,
-    /// `denied` if the check of a network policy, an AuthorizationPolicy or an EgressPolicy failed, otherwise `allowed`.
+    /// `denied` if the check of a network policy, an AuthorizationPolicy or an EgressPolicy failed, `audited` if an EgressPolicy in
+    /// audit mode would deny the traffic, otherwise `allowed`.
     pub decision: &'static str,
     /// Kind of the policy that denied the traffic, if this peer knows it: `NetworkPolicy`, `ClusterNetworkPolicy`,
     /// `AuthorizationPolicy` or `EgressPolicy`.

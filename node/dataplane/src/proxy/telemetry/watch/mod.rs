@@ -98,6 +98,12 @@ impl Recorder {
         self.watch.calls.offer(call, table);
     }
 
+    /// Notes a further name that a call out of the cluster may have been meant for.
+    #[cold]
+    pub(crate) fn record_outside_call(&self, call: Call<'_>, host: &str, table: &Table) {
+        self.watch.calls.offer_outside(call, host, table);
+    }
+
     /// Counts the traffic for top, and offers it to the taps if `tappable` is set.
     pub(crate) fn record(&self, seen: &Observation<'_>, tappable: bool) {
         let (interest, table) = (self.interest(), self.shard.table.load());
