@@ -75,12 +75,15 @@ KUBERNETES = [
     Suite("balancers", "The chart behind each kind of load balancer", 15, ["conformance/balancers --bin {bin}"], ("helm",), EMPTY),
     Suite("edge-nodes", "Only selected nodes serve a Gateway and have its keys", 6, ["conformance/edge-nodes"], cluster=cluster(2, "--bin {bin}")),
     Suite("gateway-api-move", "The guide from Ingress to the Gateway API, under load", 5, ["conformance/gateway-api-move --bin {bin}"], cluster=GATEWAYS),
-    Suite("ambient", "The ambient mesh with real programs", 20, ["conformance/ambient"], WORKLOADS, AMBIENT),
+    Suite("ambient", "The ambient mesh with real programs", 25, ["conformance/ambient"], WORKLOADS, AMBIENT),
     Suite("continuity", "Connections between strict pods through rollouts and crashes", 15, ["conformance/continuity"], WORKLOADS, AMBIENT),
     Suite("sleep", "Traffic that waits, and workloads that sleep and wake", 15, ["conformance/sleep --bin {bin}"], ("curl", *WORKLOADS), SCALING),
     Suite("nodes", "Nodes that change, leave and return", 15, ["conformance/nodes --bin {bin}"], cluster=AMBIENT),
     Suite("strict-mode", "The guide to default deny, under load", 8, ["conformance/strict-mode --bin {bin}"], cluster=AMBIENT),
     Suite("network-policies", "Kubernetes' NetworkPolicy tests", 40, ["conformance/network-policies"], cluster=AMBIENT, measured=True),
+    Suite("cluster-policies", "The Network Policy API's ClusterNetworkPolicy tests", 11, ["conformance/network-policies --cluster-wide"], cluster=AMBIENT),
+    Suite("egress-dual-stack", "EgressPolicy on IPv4 and IPv6, through a rollout and crashes", 6, ["conformance/ambient egress"], WORKLOADS,
+          Cluster(("conformance/cluster up --nodes 2 --dual-stack", "conformance/install --bin {bin} --ambient"))),
 ]
 
 NEIGHBOURS = [

@@ -10,13 +10,14 @@ import subprocess
 from collections.abc import Callable, Iterator
 from typing import Any
 
-from mesh import MERGE, Lab, until
+from mesh import MERGE, SYSTEM, Lab, until
 from testkit import namespaces, objects
 
 LABEL = "meshgate.dev/mesh"
 WEB_IMAGE = "meshgate-lab.test/web:1"
 WEB_PORT = 8080
 CNI_CONFIG = "10-pods.conflist"
+DAEMONSETS = ("meshgate-gateway", "meshgate-helper")
 
 Json = dict[str, Any]
 
@@ -48,6 +49,18 @@ def helper_pid(lab: Lab, node: str) -> int:
         return found[0] if len(found) == 1 else None
 
     return until(f"{node} has exactly one helper", only_helper, 60, 0.2)
+
+
+def replace_daemonsets(lab: Lab) -> None:
+    """Restarts gateways and helpers together, and waits until the old pods are gone."""
+    def pods() -> set[str]:
+        return set(lab.kubectl("-n", SYSTEM, "get", "pods", "-o", "name", "--selector", f"app.kubernetes.io/name in ({','.join(DAEMONSETS)})").split())
+
+    old = pods()
+    lab.kubectl("-n", SYSTEM, "rollout", "restart", "daemonset", *DAEMONSETS)
+    for name in DAEMONSETS:
+        lab.kubectl("-n", SYSTEM, "rollout", "status", f"daemonset/{name}", "--timeout=420s")
+    until("the old pods are gone", lambda: not old & pods(), 300, 2)
 
 
 def machine_pid(lab: Lab, machine: str) -> int:
