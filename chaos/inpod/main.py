@@ -23,7 +23,7 @@ PROGRAMS = {**dict.fromkeys(("unshare", "nsenter", "setpriv", "prlimit"), "util-
 TOPICS = ("enrollment", "starting", "applications", "handshakes", "interfaces", "datagrams", "last_datagrams", "policies",
           "cluster_policies", "tap", "plaintext", "suggestions", "deny", "implicit_routes", "destinations", "endings", "pooling",
           "outages", "migration", "drain_crashes", "routed_outages", "limits", "shares", "kills", "versions", "egress_rules",
-          "egress_guards", "egress_restarts", "implicit_heads", "implicit_messages", "memory", "soak")
+          "egress_guards", "egress_restarts", "egress_suggestions", "implicit_heads", "implicit_messages", "memory", "soak")
 
 
 def arguments() -> argparse.Namespace:

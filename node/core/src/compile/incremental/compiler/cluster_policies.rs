@@ -53,7 +53,7 @@ impl Compiler {
     pub(super) fn report_cluster_policy(&mut self, name: &ObjectRef) {
         let message =
             "is not enforced by the peers of version 0.3.0 or earlier, which `meshctl peers` lists; upgrade them";
-        let is_published = self.resources.get(&key(Kind::CLUSTER_NETWORK_POLICY, name)).is_some();
+        let is_published = self.resources.contains_key(&key(Kind::CLUSTER_NETWORK_POLICY, name));
         let is_ignored = is_published && self.enrollments.has_older_peers();
         let ignored = is_ignored.then(|| codes::CLUSTER_POLICY_IGNORED.at(name, "", message));
         let bypassed = self.cluster_bypasses.0.get(name).and_then(|findings| findings.values().next()).cloned();
