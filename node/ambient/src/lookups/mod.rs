@@ -12,6 +12,7 @@ mod tests;
 use std::fs::DirEntry;
 use std::io;
 use std::net::IpAddr;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -57,6 +58,12 @@ struct State {
     streams: Streams,
     journal: Option<Journal>,
 }
+
+// The released types that contain these two have both traits. At worst, a panic loses the record that was being added.
+impl UnwindSafe for LookupStore {}
+impl RefUnwindSafe for LookupStore {}
+impl UnwindSafe for Lookups {}
+impl RefUnwindSafe for Lookups {}
 
 impl LookupStore {
     pub(crate) fn open(&self, pod: &Key, addresses: &[IpAddr], netns: NamespaceId) -> Lookups {

@@ -32,7 +32,7 @@ pub struct EgressRule {
 
 impl EgressRule {
     /// Whether it lists a host, which is in lower case and has no trailing dot.
-    pub fn has_host(&self, host: &str) -> bool {
+    pub(crate) fn has_host(&self, host: &str) -> bool {
         self.hosts.iter().any(|pattern| covers_host(pattern, host))
     }
 
