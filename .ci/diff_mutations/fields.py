@@ -15,7 +15,7 @@ UNUSED = {
     "diff does not compare logs": ["GatewayParameters.accessLog*"],
     "needs a cluster": ["GatewayParameters.service.*"],
     "needs several nodes": ["GatewayParameters.nodeSelector.*"],
-    "needs a client in the mesh": ["AuthorizationPolicy.*.serviceAccount.*"],
+    "needs a client in the mesh": ["AuthorizationPolicy.*.serviceAccount.*", "EgressPolicy.*"],
     "the client has no UDP": ["GatewayParameters.http3", "GatewayParameters.ingress.udpServices.*"],
 }
 # The fields that are mutated, but whose valid mutants need not change a response, by reason.

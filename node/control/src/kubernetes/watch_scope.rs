@@ -135,7 +135,7 @@ mod tests {
             let read = kinds.filter_map(|kind| scope.collection_of(&ObjectRef::new(*kind, "bank", "a")));
             read.map(|collection| collection.kind.name()).collect()
         };
-        assert_eq!(read(only_shop(false)), ["AuthorizationPolicy", "NetworkPolicy", "Pod"].into());
+        assert_eq!(read(only_shop(false)), ["AuthorizationPolicy", "EgressPolicy", "NetworkPolicy", "Pod"].into());
         assert_eq!(&read(only_shop(true)) - &read(only_shop(false)), ["EndpointSlice", "Service"].into());
     }
 
