@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context;
 use meshgate_api::manifests::{Batch, DirectorySource, PrivateKeyChange, Watcher};
 use meshgate_core::compile::{Allocations, ForeignPolicies};
-use meshgate_core::object::{Finding, ObjectRef};
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef};
 use tokio::sync::watch;
 
 use super::references::References;
@@ -65,6 +65,9 @@ pub(crate) trait ObjectSource: Send {
     /// Lets [`ObjectSource::first`] leave out the namespaces that cannot be read. The caller must then close their
     /// restricted mesh routes.
     fn allow_unread_namespaces(&mut self) {}
+
+    /// Makes [`ObjectSource::first`] fail while one of these kinds cannot be read, even if it is optional.
+    fn require_kinds(&mut self, _kinds: Vec<ObjectKind>) {}
 
     /// Whether all reads so far have left out a namespace.
     fn is_unread(&self, _namespace: &str) -> bool {

@@ -292,7 +292,7 @@ impl Reader<'_> {
         } else {
             // Nothing is served from this kind, so nothing must wait for it, for example for want of a permission.
             let round = self.cache.wanted().borrow().round;
-            self.with(|state| state.listed(collection, round, &BTreeSet::new()));
+            self.with(|state| state.skip(collection, round, &error));
         }
         self.pause(backoff).await;
     }

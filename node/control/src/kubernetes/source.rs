@@ -3,11 +3,11 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use anyhow::anyhow;
+use anyhow::{anyhow, bail};
 use kube::Client;
 use meshgate_api::manifests::Batch;
 use meshgate_core::compile::{Allocations, ForeignPolicies};
-use meshgate_core::object::{Finding, ObjectRef};
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -130,6 +130,7 @@ impl KubeSource {
             enrolled,
             next,
             allows_unread: false,
+            required: Vec::new(),
             released: LastFindings::default(),
         }
     }
@@ -200,6 +201,8 @@ pub struct OpenedSource {
     next: Weak<Mutex<Option<OpenedSource>>>,
     /// See [`ObjectSource::allow_unread_namespaces`].
     allows_unread: bool,
+    /// See [`ObjectSource::require_kinds`].
+    required: Vec<ObjectKind>,
     pub(crate) released: LastFindings,
 }
 
@@ -221,6 +224,10 @@ impl ObjectSource for OpenedSource {
         let complete = self.cache.wait_complete(self.wanted.round, within, ERROR_GRACE);
         if !complete.map_err(|trouble| anyhow!(trouble))? {
             return Ok(None);
+        }
+        let skipped = self.cache.with(self.wanted.session, |state| state.skipped_among(&self.required));
+        if let Some((kind, error)) = skipped.flatten() {
+            bail!("{} can't be read: {error}. The leader waits, because such policies are in force", kind.name());
         }
         if self.policy_checks.as_ref().is_some_and(|checks| !checks.has_result()) {
             std::thread::sleep(within.min(QUIET));
@@ -276,6 +283,10 @@ impl ObjectSource for OpenedSource {
 
     fn allow_unread_namespaces(&mut self) {
         self.allows_unread = true;
+    }
+
+    fn require_kinds(&mut self, kinds: Vec<ObjectKind>) {
+        self.required = kinds;
     }
 
     fn is_unread(&self, namespace: &str) -> bool {

@@ -2,7 +2,8 @@
 
 use meshgate_api::manifests::Batch;
 use meshgate_core::compile::AmbientMode;
-use meshgate_core::snapshot::SnapshotId;
+use meshgate_core::object::ObjectKind;
+use meshgate_core::snapshot::{Kind, SnapshotId};
 use meshgate_runtime::drain::{Drain, Phase};
 use meshgate_runtime::throttle::LogThrottle;
 use tracing::warn;
@@ -22,6 +23,7 @@ pub(super) fn first(
     trouble: &mut LastReadError,
     drain: &Drain,
 ) -> Option<Batch> {
+    source.require_kinds(optional_policies_in_force(config));
     while term.holds() && drain.phase() < Phase::Draining {
         if knows_mesh_routes(config) {
             source.allow_unread_namespaces();
@@ -35,6 +37,17 @@ pub(super) fn first(
         }
     }
     None
+}
+
+/// The optional kinds of which earlier leaders have published a policy. Taking one for empty would lift its restrictions.
+fn optional_policies_in_force(config: &ReconcileConfig) -> Vec<ObjectKind> {
+    let (_, held) = config.replica.held();
+    let optional = [
+        (ObjectKind::EgressPolicy, Kind::EGRESS_POLICY),
+        (ObjectKind::ClusterNetworkPolicy, Kind::CLUSTER_NETWORK_POLICY),
+    ];
+    let in_force = optional.into_iter().filter(|(_, published)| held.iter().any(|(key, _)| key.kind == *published));
+    in_force.map(|(kind, _)| kind).collect()
 }
 
 /// Whether the local replica has the mesh routes that earlier leaders published, or there can be none.

@@ -13,6 +13,7 @@ use meshgate_testkit::poll::{Poller, TIMEOUT};
 use meshgate_wire::{Snapshot, decode};
 use serde_json::{Value, json};
 
+use crate::denied::rule;
 use crate::election::candidate;
 use crate::seen::watching;
 use crate::server::{Objects, Server, UP};
@@ -141,6 +142,47 @@ async fn a_cluster_network_policy_blocks_enrollment_only_while_meshgate_cannot_e
     let (_, snapshot) = applied.held();
     assert!(snapshot.get(&Key::new(Kind::CLUSTER_NETWORK_POLICY, "", &plain.namespace)).is_some());
     assert!(is_refused(&snapshot, &by_name));
+    leading.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn a_leader_that_may_not_read_egress_policies_keeps_the_published_ones() {
+    let server = Server::separate("forbidden-policies");
+    let objects = strict_namespace(&server, "confined").await;
+    let version = add_kind_in(&objects, "meshgate.dev", "v1alpha1", "EgressPolicy", "Namespaced").await;
+    let spec = json!({"podSelector": {}});
+    let policy = json!({"apiVersion": version, "kind": "EgressPolicy", "metadata": {"name": "deny"}, "spec": spec});
+    objects.put(&format!("/apis/{version}/namespaces/{}/egresspolicies", objects.namespace), policy).await;
+    let key = Key::new(Kind::EGRESS_POLICY, &objects.namespace, "deny");
+    let verbs = ["get", "list", "watch"];
+    let groups = ["", "networking.k8s.io", "gateway.networking.k8s.io", "discovery.k8s.io"];
+    objects.let_reader(json!([rule(&groups, &["*"], &verbs)])).await;
+    let settings = || Settings { ambient: AmbientMode::Enabled, ..Settings::default() };
+    let applied = Applied::default();
+
+    // The role of an earlier release still serves while no such policy is published.
+    let restricted = watching(&Kubernetes { ambient: true, ..server.config_of_reader() }).await;
+    let leading = lead_with(settings(), &restricted.source, 1, &applied);
+    leading.until(&applied, "the pod", |snapshot| cart(snapshot, &objects).is_some()).await;
+    leading.end().await;
+
+    let unrestricted = watching(&Kubernetes { ambient: true, ..server.config(server.port) }).await;
+    let leading = lead_with(settings(), &unrestricted.source, 2, &applied);
+    leading.until(&applied, "the policy", |snapshot| snapshot.get(&key).is_some()).await;
+    leading.end().await;
+
+    let leading = lead_with(settings(), &restricted.source, 3, &applied);
+    let is_reported = || {
+        let findings = leading.leader.book().findings();
+        findings.iter().any(|finding| finding.message.contains("EgressPolicy can't be read"))
+    };
+    leading.until(&applied, "a finding", |snapshot| is_reported() || snapshot.get(&key).is_none()).await;
+    assert!(applied.held().1.get(&key).is_some(), "the policy was deleted");
+
+    objects.let_reader(json!([rule(&["*"], &["*"], &verbs)])).await;
+    leading.until(&applied, "the third term", |_| applied.head().epoch == 3).await;
+    assert!(applied.held().1.get(&key).is_some());
     leading.end().await;
 }
 

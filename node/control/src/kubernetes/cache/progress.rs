@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use meshgate_core::object::ObjectRef;
+use meshgate_core::object::{ObjectKind, ObjectRef};
 
 use super::CacheState;
 use crate::kubernetes::watch_scope::Collection;
@@ -18,6 +18,8 @@ pub(super) struct Progress {
     error: Option<(String, Instant)>,
     /// A list is in progress, so objects do not arrive in version order.
     listing: bool,
+    /// The error despite which it counts as read and empty.
+    skipped: Option<String>,
 }
 
 impl CacheState {
@@ -36,6 +38,20 @@ impl CacheState {
         for object in self.end_list(collection, round, listed) {
             self.remove(&object);
         }
+    }
+
+    /// Lets an optional collection that fails with `error` count as empty, until a list succeeds.
+    pub(in crate::kubernetes) fn skip(&mut self, collection: &Collection, round: u64, error: &str) {
+        self.listed(collection, round, &BTreeSet::new());
+        for part in self.scope.split(collection) {
+            self.progress.entry(part).or_default().skipped = Some(error.to_owned());
+        }
+    }
+
+    /// One of `kinds` that was skipped, with its error.
+    pub(in crate::kubernetes) fn skipped_among(&self, kinds: &[ObjectKind]) -> Option<(ObjectKind, String)> {
+        let mut of_kinds = self.progress.iter().filter(|(collection, _)| kinds.contains(&collection.kind));
+        of_kinds.find_map(|(collection, progress)| Some((collection.kind, progress.skipped.clone()?)))
     }
 
     /// Completes the list of a kind that is fetched by name. Cached objects that were not in it are fetched again.
@@ -127,7 +143,6 @@ impl CacheState {
 #[cfg(test)]
 mod tests {
     use meshgate_api::translation::translate;
-    use meshgate_core::object::ObjectKind;
     use serde_json::json;
 
     use super::super::Cache;
