@@ -55,9 +55,12 @@ NETWORKS = [network for block in (PUBLIC, PRIVATE, *ROTATING.values()) for netwo
 NAMES = ("api.payments.example", "payments.example", "sub.api.payments.example", "a.storage.example", "a.b.storage.example",
          "storage.example", "notstorage.example", "edge.cdn.example", "other.cdn.example", "searched.example", "external.example",
          "uncached.example", "brief.example", "mixed.example", "later.example", "unlisted.example", "unasked.example")
-# No two names share an address, so one lookup never stands in for another.
+# Each name has its own addresses, so one lookup never stands in for another.
 ZONE = {name: PUBLIC.pair(number) for number, name in enumerate(NAMES)}
 ZONE |= {"db.corp.example": PRIVATE.pair(0), "unlisted.corp.example": PRIVATE.pair(1)}
+# The only two names that share an address.
+NEIGHBORS = ("one.shared.example", "two.shared.example")
+ZONE |= dict.fromkeys(NEIGHBORS, PUBLIC.pair(len(NAMES)))
 TTLS = {"uncached.example": 0, "brief.example": 1}
 ALIASES = {"www.shop.example": "shop.cdn.example", "shop.cdn.example": "edge.cdn.example", "alias.example": "other.cdn.example"}
 # The name of an ExternalName Service, and its target.

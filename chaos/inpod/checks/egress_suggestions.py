@@ -4,7 +4,7 @@ import json
 
 from inpod import meshctl, outside
 from inpod.check import Run, check
-from inpod.egress import VERDICTS, dials, other_ports, scene, targets
+from inpod.egress import POLICY, PORTS, VERDICTS, dials, other_ports, scene, targets
 
 SUGGEST = "policy suggest -n vault --egress -o json"
 HOSTS = ["api.payments.example", "www.public.example"]
@@ -28,11 +28,12 @@ def suggested_egress_policies(run: Run) -> None:
         assert watching.stderr
         run.must("both peers watch", "on 2 nodes" in (line := watching.stderr.readline().strip()), line)
         made.allowed_by_name("during the watch", dials(*HOSTS))
-        made.allowed("during the watch", targets(addresses))
+        # Both lookups come before the calls, so the address has two names by then.
+        made.allowed("during the watch", targets(addresses + made.resolver.addresses(*outside.NEIGHBORS)))
         done = meshctl.finish(watching)
         run.must("the result is complete", done.returncode == 0, done.stderr.strip())
         policies = json.loads(done.stdout)["items"]
-        run.equal("the hosts", policies[0]["spec"]["allow"][0], {"hosts": HOSTS, "ports": [outside.TCP, f"{outside.UDP}/udp"]})
+        run.equal("the hosts", policies[0]["spec"]["allow"][0], {"hosts": sorted([*HOSTS, *outside.NEIGHBORS]), "ports": PORTS})
 
         for policy in policies:
             del policy["metadata"]["annotations"]
@@ -51,3 +52,18 @@ def suggested_egress_policies(run: Run) -> None:
             made.failures(targets(made.resolver.addresses(host)[:1])[:1])
             event = json.loads(meshctl.finish(tapping).stdout)
             run.equal(f"tap {host}", (event["host"], event["egress"]), (host, verdict))
+
+
+@check()
+def egress_wait(run: Run) -> None:
+    """`meshctl wait` succeeds for an EgressPolicy only once the helper has changed the rules of the running pods."""
+    with scene(run) as made:
+        made.apply()
+        with made.node.helper.stopped():
+            made.apply(made.policy())
+            early = meshctl.call(run, f"wait egresspolicy/vault/{POLICY} --timeout 2s")
+        output = early.stdout + early.stderr
+        run.must("it waits for a stopped helper", early.returncode != 0 and "the helper has not applied it" in output, output)
+        done = meshctl.call(run, f"wait egresspolicy/vault/{POLICY}")
+        run.must("it succeeds afterward", done.returncode == 0, done.stdout + done.stderr)
+        made.denied("right after the wait", targets(made.unnamed()))
