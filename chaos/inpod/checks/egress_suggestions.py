@@ -67,3 +67,11 @@ def egress_wait(run: Run) -> None:
         done = meshctl.call(run, f"wait egresspolicy/vault/{POLICY}")
         run.must("it succeeds afterward", done.returncode == 0, done.stdout + done.stderr)
         made.denied("right after the wait", targets(made.unnamed()))
+
+        with made.node.helper.stopped():
+            made.add_pod()
+            run.cluster.publish()
+            run.cluster.wait_for_objects()
+            early = meshctl.call(run, f"wait egresspolicy/vault/{POLICY} --timeout 1s")
+        run.must("it waits for a pod that the helper has not reported", early.returncode != 0, early.stdout + early.stderr)
+        run.cluster.wait_for_rules()

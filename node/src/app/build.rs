@@ -104,7 +104,8 @@ pub(super) async fn build(
     tasks.spawn_ok("members", peers.run(members.clone()));
     base.report_to_leader(&mut data, &mesh.peer, tasks);
     let keys = config.has(Role::Gateway).then(|| Arc::clone(&base.keys));
-    follow_live(tasks, (data.live.clone(), data.captured), &data.pods, keys, &mesh.replica, live_sender);
+    let pods = (config.node.clone(), &data.pods);
+    follow_live(tasks, (data.live.clone(), data.captured), pods, keys, &mesh.replica, live_sender);
 
     let leader = match config.has(Role::Reconciler) {
         true => Some(base.reconciler(&mesh, tasks).await?),

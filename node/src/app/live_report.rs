@@ -27,12 +27,12 @@ const OFF: &str = "the mesh is not enabled (manifests/components/mesh; `capture`
 pub(super) fn follow_live(
     tasks: &mut Tasks,
     (mut edge, captured): (watch::Receiver<edge::LiveReport>, Option<capture::CaptureStatusHandle>),
-    pods: &CapturedPods,
+    (node, pods): (String, &CapturedPods),
     gateway_keys: Option<Arc<KeyStore>>,
     replica: &replicate::Handles,
     live: watch::Sender<replicate::LiveReport>,
 ) {
-    let (applied, mut persist_failed) = (replica.applied.clone(), replica.persist_failed.clone());
+    let (table, mut persist_failed) = (Arc::clone(&replica.table), replica.persist_failed.clone());
     let off = captured.is_none();
     // If capture is disabled, use a report that never changes.
     let captured = captured.unwrap_or_default();
@@ -41,15 +41,15 @@ pub(super) fn follow_live(
     let (captured_pods, mut pods_changed) = (pods.clone(), pods.changes());
     tasks.spawn_ok("live report", async move {
         loop {
-            let table = applied.borrow().as_ref().map(|applied| Arc::clone(&applied.table));
-            let sealing =
-                table.as_ref().zip(gateway_keys.as_ref()).and_then(|(it, keys)| without_sealing_key(it, keys));
+            // The table is loaded after the edge's report, so it is at least as new as the head that is reported live.
+            let now = edge.borrow_and_update().clone();
+            let table = table.load_full();
+            let sealing = gateway_keys.as_ref().and_then(|keys| without_sealing_key(&table, keys));
             let lacks_sealing_key = sealing.is_some();
             pods_changed.mark_unchanged();
-            let unapplied = table.as_ref().map(|it| captured_pods.unapplied_egress_policies(it)).unwrap_or_default();
+            let unapplied = captured_pods.unapplied_egress_policies(&table, &node);
             let awaits_helper = !unapplied.is_empty();
             let report = {
-                let now = edge.borrow_and_update();
                 let error = |error: &edge::BindError| replicate::BindError {
                     gateway: error.gateway.clone(),
                     listener: String::new(),
@@ -57,9 +57,9 @@ pub(super) fn follow_live(
                     address: error.address.map(|address| address.to_string()).unwrap_or_default(),
                     message: error.message.clone(),
                 };
-                let certificates = table.iter().flat_map(|table| without_key(&now.missing_keys, table.listening()));
+                let certificates = without_key(&now.missing_keys, table.listening());
                 let held = sealing.into_iter().chain(certificates).chain(unapplied).collect();
-                let wanted = table.is_some_and(|table| !table.captured().is_empty());
+                let wanted = !table.captured().is_empty();
                 let problem = match off {
                     true => wanted.then(|| OFF.to_owned()),
                     false => capture.borrow_and_update().problem.clone(),
@@ -74,6 +74,7 @@ pub(super) fn follow_live(
                     unsaved.into_iter().chain(now.errors.iter().map(error)).chain(uncaptured).chain(pods).collect();
                 replicate::LiveReport { head: now.head, bind_errors, held }
             };
+            drop(table);
             live.send_replace(report);
             tokio::select! {
                 changed = edge.changed() => if changed.is_err() { return },

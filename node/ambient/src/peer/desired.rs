@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use meshgate_core::snapshot::{Key, MeshMode, OutboundExclusion, PodMesh, Transport, Workload};
-use meshgate_core::table::{CaptureScope, NamespaceMesh, Table};
+use meshgate_core::table::{CaptureScope, NamespaceMesh, PodSet, Table};
 
 use crate::network::{Exclusion, NodeRules, PodRules};
 use crate::protocol::{DesiredPod, NamespaceModes, State, pod_name};
@@ -63,10 +63,6 @@ fn namespaces(table: &Table) -> BTreeMap<String, NamespaceModes> {
 pub(super) fn local_state(table: &Table, node: &str, node_addresses: &[IpAddr], exclusions: &NodeExclusions) -> State {
     let plan = table.capture_plan(&exclusions.name_servers);
     let CaptureScope { ranges, bypass } = plan.scope;
-    // A pod whose address has passed to a newer pod is gone, even if the table still has it.
-    let owns_an_address = |(key, pod): &(&Key, &Workload)| {
-        pod.addresses.iter().any(|address| table.workload(*address).is_some_and(|(owner, _)| owner == *key))
-    };
     let desired = |(key, pod): (&Key, &Workload)| {
         let desired = DesiredPod {
             addresses: pod.addresses.clone(),
@@ -81,13 +77,24 @@ pub(super) fn local_state(table: &Table, node: &str, node_addresses: &[IpAddr], 
     let pods = table.population();
     State {
         node: NodeRules { ranges, bypass, node_addresses: node_addresses.to_vec() },
-        pods: pods.on(node).filter(owns_an_address).map(desired).collect(),
+        pods: local_pods(table, &pods, node).map(desired).collect(),
         namespaces: BTreeMap::new(),
         holds_packets: true,
         remote_pods: pods.enrolled_addresses_beyond(node),
         excluded: exclusions.configured.iter().chain(&plan.excluded).map(exclusion).collect(),
         servers: table.cluster_servers(&exclusions.name_servers),
     }
+}
+
+/// The pods of a node. One whose address has passed to a newer pod is gone, even if the table still has it.
+pub(super) fn local_pods<'t>(
+    table: &'t Table,
+    pods: &'t PodSet,
+    node: &'t str,
+) -> impl Iterator<Item = (&'t Key, &'t Workload)> {
+    pods.on(node).filter(|(key, pod)| {
+        pod.addresses.iter().any(|address| table.workload(*address).is_some_and(|(owner, _)| owner == *key))
+    })
 }
 
 fn exclusion(excluded: &OutboundExclusion) -> Exclusion {

@@ -14,6 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::affinity::Affinities;
 use super::connection::Opener;
+use super::desired::local_pods;
 use super::mesh_scope::MeshScope;
 use crate::lookups::Lookups;
 use crate::network::{Listeners, PacketQueue, SocketKind};
@@ -56,8 +57,8 @@ pub(super) struct View {
     pub mesh_scopes: HashMap<IpAddr, MeshScope>,
     /// See [`CapturedPods::lacks_queues`].
     pub lacks_queues: bool,
-    /// The pods whose rules enforce no EgressPolicy, each with one of its addresses and the mode that they have.
-    pub unenforced: Vec<(Key, IpAddr, Option<EgressMode>)>,
+    /// The mode of the pods whose rules have an EgressPolicy.
+    pub applied_egress: HashMap<Key, EgressMode>,
     pub node: NodeStatus,
 }
 
@@ -188,14 +189,16 @@ impl CapturedPods {
         self.0.view.load().lacks_queues
     }
 
-    /// The table's EgressPolicies that select a pod whose rules the helper has not changed yet.
-    pub fn unapplied_egress_policies(&self, table: &Table) -> Vec<HeldResource> {
+    /// The table's EgressPolicies that select an enrolled pod of `node`, unless the helper has reported rules with them.
+    pub fn unapplied_egress_policies(&self, table: &Table, node: &str) -> Vec<HeldResource> {
+        if !self.0.enabled {
+            return Vec::new();
+        }
         let mut policies = BTreeMap::new();
-        let view = self.0.view.load();
-        for (key, address, applied) in view.unenforced.iter().filter(|it| table.egress_mode_in(&it.0.namespace) > it.2)
-        {
-            let Some((_, pod)) = table.workload(*address).filter(|(owner, _)| *owner == key) else { continue };
-            if table.egress_of(&key.namespace, &pod.labels).map(|egress| egress.mode()) > *applied {
+        let (view, pods) = (self.0.view.load(), table.population());
+        for (key, pod) in local_pods(table, &pods, node).filter(|(_, pod)| pod.mesh.mode != MeshMode::Off) {
+            let wanted = table.egress_of(&key.namespace, &pod.labels).map(|egress| egress.mode());
+            if wanted.is_some_and(|wanted| view.applied_egress.get(key).is_none_or(|applied| *applied < wanted)) {
                 let anywhere = OutsideDestination::on_port(Transport::Tcp, 0);
                 let selecting = table.explain_egress(&key.namespace, &pod.labels, &anywhere).policies;
                 policies.extend(selecting.into_iter().map(|policy| (policy, &key.name)));

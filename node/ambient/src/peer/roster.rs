@@ -194,7 +194,7 @@ impl Roster {
     fn view(&self, state: Option<&Arc<State>>, helper: &Helper) -> View {
         let mut view = View { fallbacks: self.fallbacks, node: node_status(helper), ..View::default() };
         view.lacks_queues = state.is_none() && self.lacks_spare_queues(helper);
-        view.unenforced = self.unenforced_pods();
+        view.applied_egress = self.applied_egress();
         for Entry { pod, .. } in self.pods.values() {
             view.by_address.extend(pod.addresses.iter().map(|address| (*address, Arc::clone(pod))));
         }

@@ -1,7 +1,7 @@
 //! What the roster does for the pods with an EgressPolicy: it keeps their DNS responses, and tells which rules are behind.
 
+use std::collections::HashMap;
 use std::io;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use meshgate_core::snapshot::Key;
@@ -63,12 +63,13 @@ impl Roster {
         desired.egress.is_some() && !self.report.knows_egress && self.report.pods.contains_key(name)
     }
 
-    /// The captured pods whose rules enforce no EgressPolicy, by the helper's last report.
-    pub(super) fn unenforced_pods(&self) -> Vec<(Key, IpAddr, Option<EgressMode>)> {
-        let reported = self.report.pods.iter().filter(|(_, now)| now.problem.is_none());
-        let unenforced = reported.filter(|(_, now)| now.desired.egress != Some(EgressMode::Enforce));
-        unenforced
-            .filter_map(|(name, now)| Some((key(name), *now.desired.addresses.first()?, now.desired.egress)))
-            .collect()
+    /// The mode of each pod's EgressPolicies, by the helper's last report. A pod whose capture fails has a finding of its
+    /// own, and counts as done.
+    pub(super) fn applied_egress(&self) -> HashMap<Key, EgressMode> {
+        let applied = self.report.pods.iter().filter_map(|(name, now)| {
+            let mode = if now.problem.is_some() { Some(EgressMode::Enforce) } else { now.desired.egress };
+            mode.map(|mode| (key(name), mode))
+        });
+        applied.collect()
     }
 }
