@@ -3,13 +3,14 @@
 import contextlib
 import itertools
 import signal
+import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 import transcript
-from inpod import client, outside
+from inpod import client, dns, outside
 from inpod.check import Run, check, in_parallel
 from inpod.checks.egress_rules import ROTATING_HOSTS, ROTATING_NAMES, add_api_server
 from inpod.egress import Dial, Scene, dials, hosts, only, scene, targets
@@ -20,6 +21,8 @@ CACHED = ("api.payments.example", "db.corp.example")
 UNLISTED = ("unlisted.example", "unlisted.corp.example")
 DOWN_SECONDS = 1
 FORBIDDEN_INTERVAL = 0.02
+# Each gets ten responses, which together are twice what the queue holds.
+FAILED_LOOKUPS = 1000
 
 
 class Load:
@@ -178,3 +181,20 @@ def egress_restarts(run: Run) -> None:
 def egress_many_restarts(run: Run) -> None:
     """Of 10,000 lookups and their calls, none fails while the peer and the helper are replaced or killed again and again."""
     restart_under_load(run, interval=0.004, min_calls=10_000)
+
+
+@check()
+def egress_search_domains(run: Run) -> None:
+    """Responses without an address, of which search domains cause many, do not crowd out others while the peer is down."""
+    with scene(run) as made:
+        made.enforce(hosts(*CACHED))
+        made.node.peer.kill()
+        run.broke("killed the peer")
+        with made.resolver.threads(4) as pool:
+            errors = [pool.submit(dns.look_up, f"missing-{number}", None) for number in range(FAILED_LOOKUPS)]
+            run.equal("failed lookups", sum(isinstance(it.exception(), socket.gaierror) for it in errors), FAILED_LOOKUPS)
+        cached = targets(made.resolver.addresses(*CACHED))
+        made.node.peer.start()
+        made.cluster.apply()
+        made.wait_until_checked(made.pod)
+        made.allowed("addresses that were looked up after the failed lookups", cached)

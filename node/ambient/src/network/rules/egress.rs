@@ -23,6 +23,9 @@ const TO_QUEUES: &CStr = c"to_queues";
 /// A helper takes the first free NFLOG group, so the queues that peers still hold of earlier helpers are among this many.
 const RECENT_QUEUES: usize = 4;
 
+/// Where a DNS message's number of answers begins, counted from the start of its UDP header.
+const ANSWER_COUNT: u32 = 14;
+
 /// The ICMPv6 types of neighbor discovery and of multicast listener reports, without which IPv6 does not work.
 const LINK_MAINTENANCE: [u8; 6] = [131, 132, 133, 135, 136, 143];
 
@@ -83,7 +86,10 @@ fn other_protocols(set: &Ruleset<'_>) -> Vec<Rule> {
 fn to_queues(set: &Ruleset<'_>) -> Vec<Rule> {
     let Some(own) = set.queue else { return Vec::new() };
     let earlier = GROUPS.take(RECENT_QUEUES).filter(|group| *group != own);
-    earlier.chain([own]).map(|group| Rule::new().log_with_prefix(group, DNS_RESPONSE)).collect()
+    let copies = earlier.chain([own]).map(|group| Rule::new().log_with_prefix(group, DNS_RESPONSE));
+    // Search domains cause several such responses for each useful one, which would fill the queue while no peer runs.
+    let without_answers = Rule::new().udp().byte_at(ANSWER_COUNT, 0).byte_at(ANSWER_COUNT + 1, 0);
+    [without_answers.leave_chain()].into_iter().chain(copies).collect()
 }
 
 /// Copies the DNS responses that arrive. A program in the pod can send any source address to `lo` over IPv6, and a guest
