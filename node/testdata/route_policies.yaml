@@ -72,6 +72,7 @@ variants:
   responseBody: {replace: [{text: a, with: b}], onlyFirst: true, types: [text/css]}
   maxHeadSize: 128Ki
   refuseTrace: true
+  maxConcurrentRequests: 20
   underscoresInHeaders: true
   hideErrors: {codes: [403, "502-504"], interceptBackend: true}
   corsHandling: IngressNginx
@@ -139,6 +140,7 @@ invalid:
 - [addresses.allow, {addresses: {allow: 10.0.0.0/8}}]
 - [maxBodySize, {maxBodySize: 10m}]
 - [maxBodySize, {maxBodySize: 0}]
+- [maxConcurrentRequests, {maxConcurrentRequests: 0}]
 - [maxBodySize, {maxBodySize: -1}]
 - [maxBodySize, {maxBodySize: 99999999999999Gi}]
 - [basicAuth.secretRef.name, {basicAuth: {}}]

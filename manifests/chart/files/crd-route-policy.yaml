@@ -1003,6 +1003,13 @@ spec:
                 minimum: 1
                 pattern: ^[1-9][0-9]{0,9}([KMG]i)?$
                 x-kubernetes-int-or-string: true
+              maxConcurrentRequests:
+                description: >-
+                  The most requests that one client address may have open on one route, at each
+                  peer. Further ones get 503.
+                maximum: 1000000000
+                minimum: 1
+                type: integer
               maxHeadSize:
                 description: >-
                   Admits request heads up to this size, at most 512Ki, where the peers' own limit

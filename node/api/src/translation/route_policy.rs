@@ -29,7 +29,7 @@ use crate::types::route_policy::{self as types, RoutePolicySpec};
 use crate::types::{HttpTimeouts, RetryPolicy};
 
 /// The fields of `spec` that can keep a request, or a part of it, from its backend.
-const RESTRICTIONS: [&str; 13] = [
+const RESTRICTIONS: [&str; 14] = [
     "addresses",
     "maxBodySize",
     "basicAuth",
@@ -38,6 +38,7 @@ const RESTRICTIONS: [&str; 13] = [
     "oidc",
     "externalAuth",
     "rateLimits",
+    "maxConcurrentRequests",
     "directResponse",
     "redirect",
     "rewrite",
@@ -175,7 +176,8 @@ fn declared(mut spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     policy.settings.hidden_errors = spec.hide_errors.map(|item| responses::hidden_errors(&item, check));
     policy.targets = targets::targets(spec.target_refs, check);
     changes::check_targets(&policy, check);
-    policy.filters = limits::filters(spec.addresses, spec.max_body_size.as_ref(), spec.rate_limits, check);
+    policy.filters.extend(limits::concurrency(spec.max_concurrent_requests, check));
+    policy.filters.extend(limits::filters(spec.addresses, spec.max_body_size.as_ref(), spec.rate_limits, check));
     policy.filters.extend(spec.direct_response.map(|item| responses::direct_response(item, check)));
     if let Some(item) = spec.external_auth {
         external_auth::add(item, &mut policy, check);
@@ -190,7 +192,7 @@ fn declared(mut spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     changes::add_response_headers(&spec.response_headers, &mut policy.settings, check);
     policy.settings.backend = backend::settings(spec.backend, check);
     policy.error_pages = responses::error_pages(spec.error_pages, check);
-    if policy.access.are_binding() || policy.auth_backend.is_some() {
+    if policy.access.are_binding() || policy.auth_backend.is_some() || spec.max_concurrent_requests.is_some() {
         policy.needs.insert(feature::ACCESS_RULES);
     }
     if policy.settings.are_binding() {

@@ -119,6 +119,8 @@ crd_structs! {
         require: Vec<ClaimRequirement> => [max_items(MAX_CLAIM_RULES)],
         /// Limits on the rate of requests. A request that exceeds one gets 429.
         rate_limits: Vec<RateLimit> => [max_items(MAX_RATE_LIMITS)],
+        /// The most requests that one client address may have open on one route, at each peer. Further ones get 503.
+        max_concurrent_requests: Option<i64> => [within(REQUESTS)],
         /// Responds in place of a backend, after all restrictions have admitted the request.
         direct_response: Option<DirectResponse>,
         /// Redirects a request that all restrictions have admitted, unless its rule has a redirect of its own.

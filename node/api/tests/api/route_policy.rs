@@ -97,7 +97,7 @@ fn every_variant_is_valid_and_a_new_restriction_needs_a_peer_that_knows_it() {
     for spec in cases()["variants"].as_array().unwrap() {
         valid(spec);
         let needs = translated(spec).object.unwrap().meta.extensions().needs;
-        let is_new = spec.get("externalAuth").is_some();
+        let is_new = spec.get("externalAuth").or_else(|| spec.get("maxConcurrentRequests")).is_some();
         assert_eq!(needs.contains(&meshgate_core::snapshot::feature::ACCESS_RULES), is_new, "{spec}");
     }
 }

@@ -55,7 +55,7 @@ pub struct RoutePolicy {
     pub selectors: Vec<TargetSelector>,
     /// The objects that the compiler has found for `selectors`, sorted.
     pub(crate) selected_targets: Vec<PolicyTarget>,
-    /// The filters that refer to no other object: `addresses`, `maxBodySize`, `rateLimits` and `directResponse`. Also
+    /// The filters that refer to no other object: `addresses`, the limits and `directResponse`. Also
     /// `externalAuth`, whose backend is `auth_backend`.
     pub filters: Vec<snapshot::Filter>,
     /// `spec.externalAuth.backendRef`.

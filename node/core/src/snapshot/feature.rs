@@ -37,7 +37,7 @@ features! {
     pub NODE_REPORTS = 62;
     /// Reports of the node's pods before the kubelet has published them.
     pub SANDBOXES = 63;
-    /// A RoutePolicy's `externalAuth`, and its [binding access rules](super::AccessRules::are_binding).
+    /// A RoutePolicy's `externalAuth` and `maxConcurrentRequests`, and its [binding access rules](super::AccessRules::are_binding).
     pub ACCESS_RULES = 64;
     /// The `trustedHops` of the route's Gateway.
     pub TRUSTED_HOPS = 65;

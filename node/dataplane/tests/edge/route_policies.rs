@@ -6,14 +6,14 @@ use std::sync::Arc;
 use bytes::Bytes;
 use http::{HeaderValue, Method, header};
 use meshgate_core::snapshot::{
-    AppProtocol, ClientRanges, DirectResponse, Filter, Frontend, Gateway, HostPattern, Key, ListenerFilter,
-    PolicySettings, Redirect, Resource, RoutePolicy,
+    AppProtocol, ClientLimits, ClientRanges, DirectResponse, Filter, Frontend, Gateway, HostPattern, Key,
+    ListenerFilter, PolicySettings, Redirect, Resource, RoutePolicy,
 };
 use meshgate_dataplane::proxy::{ClientBody, ConnectionInfo, LocalState, handle};
 use tokio::io::AsyncWriteExt;
 
 use crate::backend::Backend;
-use crate::client::{Answer, Client, TIMEOUT, raw};
+use crate::client::{Answer, Client, TIMEOUT, raw, until};
 use crate::http::one;
 use crate::mesh::{Mesh, Options, context};
 use crate::paths::Way;
@@ -160,6 +160,25 @@ async fn listener_filters_run_in_their_order_with_or_without_a_route() {
     let answer = raw(address, format!("{head}3\r\n123\r\n0\r\n\r\n").as_bytes()).await;
     assert!(answer.starts_with("HTTP/1.1 413"), "the limit still applies after routing: {answer}");
     mesh.stop().await;
+}
+
+#[tokio::test]
+async fn several_limits_on_open_requests_count_a_request_once_and_all_hold() {
+    let at_most =
+        |concurrent| restricting(vec![Filter::Limits(ClientLimits { concurrent, ..ClientLimits::default() })]);
+    for (of_listener, first, second) in [(2, 9, 9), (9, 2, 2), (9, 2, 9), (9, 9, 2)] {
+        let backend = Backend::start("a").await;
+        let (mut mesh, address) = with_policy(&[("a", &backend)], at_most(first)).await;
+        mesh.resources.route_policy("shop", "second", at_most(second));
+        mesh.resources.listener_filter(ListenerFilter::Policy(route_policy_key("front")));
+        mesh.resources.put(route_policy_key("front"), Resource::RoutePolicy(Arc::new(at_most(of_listener))));
+        mesh.apply().await;
+        let hanging = [(); 2].map(|()| tokio::spawn(send(address, "/hang", &[])));
+        until("both requests are open", || backend.requests() == 2).await;
+        assert_eq!(outcome(&send(address, "/", &[]).await), "503 client_limited", "{of_listener} {first} {second}");
+        hanging.iter().for_each(tokio::task::JoinHandle::abort);
+        mesh.stop().await;
+    }
 }
 
 #[tokio::test]

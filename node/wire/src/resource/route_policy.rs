@@ -99,7 +99,7 @@ pub(super) mod decode {
     fn is_for_policies(filter: &Filter) -> bool {
         matches!(filter, Filter::Clients(_) | Filter::BodySize(_) | Filter::RateLimit(_) | Filter::DirectResponse(_))
             || matches!(filter, Filter::BasicAuth(_) | Filter::ApiKeys(_) | Filter::Jwt(_) | Filter::Oidc(_))
-            || matches!(filter, Filter::ExternalAuth(_))
+            || matches!(filter, Filter::ExternalAuth(_) | Filter::Limits(_))
     }
 
     pub(in crate::resource) fn binding(message: pb::PolicyBinding) -> Decoded<PolicyBinding> {

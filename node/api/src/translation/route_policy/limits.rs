@@ -1,9 +1,9 @@
-//! The `addresses`, `maxBodySize` and `rateLimits` of a RoutePolicy.
+//! The `addresses`, `maxBodySize`, `rateLimits` and `maxConcurrentRequests` of a RoutePolicy.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use meshgate_core::snapshot::{ClientRanges, Filter, RateLimit, RateLimitKey};
+use meshgate_core::snapshot::{ClientLimits, ClientRanges, Filter, RateLimit, RateLimitKey};
 use serde_json::Value;
 
 use super::fields::{self, CLAIM};
@@ -30,6 +30,11 @@ pub(super) fn filters(
     let filter = |limit: RateLimit| Filter::RateLimit(Arc::new(limit));
     let filters = addresses.into_iter().chain(early.into_iter().map(filter)).chain(body_size.map(Filter::BodySize));
     filters.chain(late.into_iter().map(filter)).collect()
+}
+
+pub(super) fn concurrency(most: Option<i64>, check: &mut Checker) -> Option<Filter> {
+    let concurrent = check.number("spec.maxConcurrentRequests", most, REQUESTS)?;
+    Some(Filter::Limits(ClientLimits { concurrent, ..ClientLimits::default() }))
 }
 
 fn ranges(addresses: &Addresses, check: &mut Checker) -> ClientRanges {

@@ -142,6 +142,7 @@ pub(super) fn restriction(filter: &Filter) -> String {
             format!("oidc: {}{}{bearer}", login.provider.url, required(&login.claims))
         }
         Filter::RateLimit(limit) => rate_limit(limit),
+        Filter::Limits(limits) => format!("maxConcurrentRequests: {}", limits.concurrent),
         Filter::DirectResponse(response) => format!("directResponse: {}", response.status),
         Filter::ExternalAuth(ExternalAuth { target: Some(target), .. }) => {
             format!("ExternalAuth: {}", target.reference())

@@ -1,4 +1,4 @@
-//! Limits each client's request rate and concurrency (an Ingress's `limit-*` annotations).
+//! Limits each client's request rate and concurrency (an Ingress's `limit-*` annotations, and `maxConcurrentRequests`).
 
 use http::StatusCode;
 use meshgate_core::snapshot::ClientLimits;
@@ -14,7 +14,6 @@ pub(super) fn charge(
     let Routed { local, connection, matched, .. } = request.routed;
     let context = local.context();
     let client = connection.client_address(&request.parts.headers);
-    let taken = context.used.take(limits, matched.route, client, context.clock.now());
-    request.permit = taken.map_err(|_| local_reply::CLIENT_LIMITED.with_status(status))?;
-    Ok(())
+    let charged = context.used.charge(limits, (matched.route, client), context.clock.now(), &mut request.permit);
+    charged.map_err(|_| local_reply::CLIENT_LIMITED.with_status(status))
 }

@@ -69,6 +69,7 @@ async fn run(
         nested.identity = request.identity.clone();
     }
     nested.put_body(request.take_body());
+    nested.permit = request.permit.take();
     let result = async {
         super::run(Phase::Producer, &mut nested).await?;
         if !own.matched.holds_after_producer(&rule.matched, &nested.parts.headers) {
@@ -80,6 +81,7 @@ async fn run(
     };
     let result = result.await;
     request.put_body(nested.take_body());
+    request.permit = nested.permit.take();
     request.relays_denial = nested.relays_denial;
     request.identity.credentials.append(&mut nested.identity.credentials);
     request.identity.certificate = request.identity.certificate.take().or(nested.identity.certificate.take());

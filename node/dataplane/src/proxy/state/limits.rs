@@ -56,6 +56,8 @@ enum LimitKind {
 pub struct ConcurrencyPermit {
     limiter: Arc<Inner>,
     id: u64,
+    /// The permit of the listener or the route that the request has passed before.
+    earlier: Option<Box<ConcurrencyPermit>>,
 }
 
 impl Default for Inner {
@@ -76,8 +78,20 @@ impl ClientLimiter {
         client: IpAddr,
         now: u64,
     ) -> Result<Option<ConcurrencyPermit>, LimitExceeded> {
+        let mut permit = None;
+        self.charge(limits, (route, client), now, &mut permit).map(|()| permit)
+    }
+
+    /// Like [`ClientLimiter::take`], for a request that may hold a `permit` already. Several limits of one route share a count.
+    pub(crate) fn charge(
+        &self,
+        limits: &ClientLimits,
+        (route, client): (&Key, IpAddr),
+        now: u64,
+        permit: &mut Option<ConcurrencyPermit>,
+    ) -> Result<(), LimitExceeded> {
         if limits.exempt.iter().any(|range| range.contains(client)) {
-            return Ok(None);
+            return Ok(());
         }
         let client = client_key(client);
         let id = |of: LimitKind| self.0.hasher.hash_one((of, route, client));
@@ -90,16 +104,21 @@ impl ClientLimiter {
             }
         }
         if limits.concurrent == 0 {
-            return Ok(None);
+            return Ok(());
         }
         let id = id(LimitKind::Concurrent);
+        let is_counted = std::iter::successors(permit.as_ref(), |it| it.earlier.as_deref()).any(|it| it.id == id);
         let mut part = self.0.shard(id).lock();
         let open = part.open.entry(id).or_default();
-        if *open >= limits.concurrent {
+        if *open - u32::from(is_counted) >= limits.concurrent {
             return Err(LimitExceeded);
         }
-        *open += 1;
-        Ok(Some(ConcurrencyPermit { limiter: Arc::clone(&self.0), id }))
+        if !is_counted {
+            *open += 1;
+            let earlier = permit.take().map(Box::new);
+            *permit = Some(ConcurrencyPermit { limiter: Arc::clone(&self.0), id, earlier });
+        }
+        Ok(())
     }
 }
 
