@@ -5,6 +5,7 @@ mod certificates;
 mod clocks;
 pub mod cluster;
 mod crds;
+mod foreign;
 mod issuer;
 mod members;
 mod nodes;
@@ -95,17 +96,18 @@ impl Installation {
 async fn cluster_checks(cluster: Option<&Cluster>, peer: Option<&Peer>) -> Vec<Check> {
     let Some(cluster) = cluster else { return report::skip_all(report::NEED_CLUSTER, "it needs a cluster") };
     let (definitions, workloads) = tokio::join!(crds::read(cluster), workloads::read(cluster));
-    let (permissions, placement, addresses, pod_network) = tokio::join!(
+    let (permissions, placement, addresses, pod_network, foreign) = tokio::join!(
         permissions::check(cluster, &workloads, &definitions),
         workloads::check(cluster, &workloads, peer),
         addresses::in_cluster(cluster, &workloads),
         pod_network::check(cluster, &workloads),
+        foreign::check(cluster),
     );
     let mut checks = Vec::from(crds::check(&definitions));
     checks.push(permissions);
     checks.extend(placement);
     checks.extend(addresses);
-    checks.push(pod_network);
+    checks.extend([pod_network, foreign]);
     checks.push(issuer::check(cluster).await);
     checks
 }

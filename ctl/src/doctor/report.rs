@@ -38,6 +38,7 @@ pub(super) const VERSIONS: Topic = Topic("versions", "Mesh", "versions");
 pub(super) const CLOCKS: Topic = Topic("clocks", "Mesh", "clocks");
 pub(super) const CLASSES: Topic = Topic("classes", "Configuration", "classes");
 pub(super) const FINDINGS: Topic = Topic("findings", "Configuration", "findings");
+pub(super) const FOREIGN_POLICIES: Topic = Topic("foreign-policies", "Configuration", "policies of other gateways");
 pub(super) const CERTIFICATES: Topic = Topic("certificates", "Configuration", "certificates");
 pub(super) const ISSUER: Topic = Topic("issuer", "Configuration", "the mesh's issuer");
 pub(super) const ADDRESSES: Topic = Topic("addresses", "Network", "Gateway addresses");
@@ -50,8 +51,19 @@ pub(super) const SOCKET_BUFFERS: Topic = Topic("socket-buffers", "Nodes", "socke
 pub(super) const KERNEL: Topic = Topic("kernel", "Nodes", "the kernel");
 pub(super) const CNI_PLUGIN: Topic = Topic("cni-plugin", "Nodes", "the CNI plugin");
 
-pub(super) const NEED_CLUSTER: &[Topic] =
-    &[GATEWAY_CRDS, OWN_CRDS, PERMISSIONS, WORKLOADS, NODES, CLASSES, ADDRESSES, LOAD_BALANCERS, POD_NETWORK, ISSUER];
+pub(super) const NEED_CLUSTER: &[Topic] = &[
+    GATEWAY_CRDS,
+    OWN_CRDS,
+    PERMISSIONS,
+    WORKLOADS,
+    NODES,
+    CLASSES,
+    ADDRESSES,
+    LOAD_BALANCERS,
+    POD_NETWORK,
+    FOREIGN_POLICIES,
+    ISSUER,
+];
 pub(super) const NEED_PEER: &[Topic] = &[
     PEERS,
     LEADER,

@@ -344,6 +344,32 @@ fn a_policy_of_another_implementation_names_the_routes() {
 }
 
 #[test]
+fn a_setting_of_another_implementation_gets_its_replacement() {
+    const TO_GATEWAY: &str = "targetRefs: [{kind: Gateway, name: web}]";
+    let envoy = "gateway.envoyproxy.io/v1alpha1";
+    let hops = "clientIPDetection: {xForwardedFor: {numTrustedHops: 1}}";
+    let objects = [
+        (
+            envoy,
+            "SecurityPolicy",
+            format!("{TO_GATEWAY}, oidc: {{}}"),
+            "Error MG0030",
+            "For oidc, use RoutePolicy oidc",
+        ),
+        (envoy, "ClientTrafficPolicy", format!("{TO_GATEWAY}, {hops}"), "MG0004", "use GatewayParameters trustedHops"),
+        (envoy, "EnvoyProxy", "bootstrap: {}".into(), "MG0004", "There is no equivalent for bootstrap"),
+        ("traefik.io/v1alpha1", "Middleware", "redirectScheme: {}".into(), "MG0004", "the RequestRedirect filter"),
+        ("traefik.io/v1alpha1", "TLSOption", "clientAuth: {}".into(), "MG0004", "the Gateway's tls.frontend"),
+        ("networking.istio.io/v1alpha3", "EnvoyFilter", "configPatches: []".into(), "MG0004", "It has no equivalent"),
+        ("networking.istio.io/v1", "Sidecar", "outboundTrafficPolicy: {}".into(), "MG0004", "EgressPolicy allow"),
+    ];
+    for (version, kind, spec, code, advice) in objects {
+        let object = format!("apiVersion: {version}\nkind: {kind}\nmetadata: {{name: other}}\nspec: {{{spec}}}\n");
+        Folder::new().with("p.yaml", object).reports("MG", &[code, advice, "p.yaml:1"]);
+    }
+}
+
+#[test]
 fn an_annotation_of_another_implementation_names_the_routes() {
     let ours = "nginx.ingress.kubernetes.io/allowlist-source-range";
     let with = |key: &str| Folder::new().with("i.yaml", INGRESS.replace(ours, key));

@@ -212,6 +212,38 @@ fn ciliums_socket_load_balancer_hides_services_from_the_ambient_mesh() {
 }
 
 #[test]
+fn a_policy_of_another_gateway_is_reported_only_on_meshgates_routes() {
+    let mut site = Site::new();
+    let gateway_api = "gateway.networking.k8s.io/v1";
+    let typed =
+        |object: &mut Value, kind: &str| (object["apiVersion"], object["kind"]) = (json!(gateway_api), json!(kind));
+    typed(&mut site.list("gatewayclasses")[0], "GatewayClass");
+    for gateway in site.list("gateways") {
+        typed(gateway, "Gateway");
+        gateway["spec"]["listeners"] = json!([{"name": "http", "port": 80, "protocol": "HTTP"}]);
+    }
+    for name in ["edge", "other"] {
+        let metadata = json!({"namespace": "infra", "name": name});
+        let spec = json!({"parentRefs": [{"name": name}]});
+        site.list("httproutes")
+            .push(json!({"apiVersion": gateway_api, "kind": "HTTPRoute", "metadata": metadata, "spec": spec}));
+        let spec = json!({"targetRefs": [{"kind": "HTTPRoute", "name": name}], "oidc": {}});
+        let version = "gateway.envoyproxy.io/v1alpha1";
+        site.list("securitypolicies")
+            .push(json!({"apiVersion": version, "kind": "SecurityPolicy", "metadata": metadata, "spec": spec}));
+    }
+    assert_eq!(site.doctor().problems(), [""; 0]);
+    site.write("crd-names", "securitypolicies.gateway.envoyproxy.io   2026-01-01T00:00:00Z\n");
+    let report = site.doctor();
+    assert_eq!(report.problems(), ["foreign-policies warning"]);
+    let [detail] = &report.details("foreign-policies")[..] else { panic!("{:?}", report.details("foreign-policies")) };
+    assert!(
+        detail.starts_with("httproute/infra/edge: SecurityPolicy") && detail.ends_with("RoutePolicy oidc"),
+        "{detail}"
+    );
+}
+
+#[test]
 fn a_pending_load_balancer() {
     let mut site = Site::new();
     site.list("services")[0]["status"] = json!({"loadBalancer": {}});

@@ -330,7 +330,7 @@ impl From<Run> for Report {
         let code = if has_failed { 1 } else { 3 * i32::from(!is_complete) };
         assert_eq!((run.code, &report["ok"]), (code, &json!(code == 0)));
         let others = checks.iter().filter(|check| check["id"] != "routes");
-        assert_eq!(others.count(), 24, "every check that needs no recent peer is always listed");
+        assert_eq!(others.count(), 25, "every check that needs no recent peer is always listed");
         for check in checks.iter().filter(|check| check["status"] == "failed" || check["status"] == "warning") {
             assert_ne!(check["advice"], json!([]), "{check}");
         }

@@ -30,6 +30,7 @@ use meshgate_core::object::{Finding, Object, ObjectRef, ObjectRejection};
 pub use self::directory::DirectorySource;
 pub use self::node_labels::{LabelsByNode, node_zone, read_node_labels};
 pub use self::offline::Offline;
+pub use self::review::unprotected_routes;
 pub use self::summary::Summary;
 #[cfg(target_os = "linux")]
 pub use self::watch::{Changes, Waker, Watcher};

@@ -1,5 +1,5 @@
-//! Reviews a set of manifests as a whole, for what only files can lack or contain. On a cluster, other controllers
-//! serve their own classes, enforce their own policies and create the EndpointSlices.
+//! Reviews a set of manifests as a whole, for what the leader does not report on a cluster. There, other controllers
+//! serve their own classes and create the EndpointSlices, and the leader may not read their policies.
 
 mod endpoints;
 mod protection;
@@ -9,9 +9,10 @@ use std::collections::BTreeMap;
 use meshgate_core::compile::{GATEWAY_CONTROLLER, INGRESS_CONTROLLER};
 use meshgate_core::intent::Severity;
 use meshgate_core::object::{Finding, Object, ObjectKind, ObjectRef, Spec};
+use serde_json::Value;
 
 use crate::translation::foreign::{Facts, ForeignObject};
-use crate::translation::{about, code};
+use crate::translation::{Manifest, about, code, translate_manifest};
 
 /// The settings of a review.
 #[derive(Default)]
@@ -41,14 +42,46 @@ impl Review {
     }
 }
 
+/// The findings for meshgate's routes that a policy or an annotation of another implementation would have protected.
+/// `manifests` are objects of a cluster, where other controllers serve the other routes.
+pub fn unprotected_routes(manifests: impl IntoIterator<Item = Value>) -> Vec<Finding> {
+    let (mut ours, mut foreign) = (Vec::new(), Vec::new());
+    for manifest in manifests {
+        match translate_manifest(manifest) {
+            Manifest::Ours(translated, facts, _) => ours.extend(translated.object.map(|object| (object, facts))),
+            Manifest::Foreign(object) => foreign.push(object),
+            Manifest::Unrelated => {}
+        }
+    }
+    let objects = Objects::from_iter(ours.iter().map(|(object, facts)| (&object.meta.object, (object, facts))));
+    let is_ours = |object: &Object| {
+        class_of(&objects, object)
+            .is_some_and(|(_, controller)| [GATEWAY_CONTROLLER, INGRESS_CONTROLLER].contains(&controller))
+    };
+    let routes = ours
+        .iter()
+        .map(|(object, _)| object)
+        .filter(|it| matches!(it.spec, Spec::Ingress(_)) || it.spec.as_route().is_some());
+    let routes = Vec::from_iter(routes.filter(|route| protection::path_of(&objects, route).any(is_ours)));
+    let foreign = Vec::from_iter(foreign.iter().map(|object| (String::new(), object)));
+    let mut findings = protection::findings(&objects, &routes, &foreign);
+    findings.retain(|finding| finding.code == code::UNPROTECTED);
+    findings
+}
+
 /// The class that serves a Gateway or an Ingress, with its controller, if that is not meshgate.
 fn class_of_other<'a>(objects: &Objects<'a>, object: &Object) -> Option<(&'a ObjectRef, &'a str)> {
+    let ours = if object.meta.object.kind == ObjectKind::Gateway { GATEWAY_CONTROLLER } else { INGRESS_CONTROLLER };
+    class_of(objects, object).filter(|(_, controller)| *controller != ours)
+}
+
+/// The class that serves a Gateway or an Ingress, with its controller.
+fn class_of<'a>(objects: &Objects<'a>, object: &Object) -> Option<(&'a ObjectRef, &'a str)> {
     match &object.spec {
         Spec::Gateway(gateway) => {
             let &(found, _) = objects.get(&ObjectRef::new(ObjectKind::GatewayClass, "", &gateway.class))?;
             let Spec::GatewayClass(class) = &found.spec else { return None };
-            (class.controller_name != GATEWAY_CONTROLLER)
-                .then_some((&found.meta.object, class.controller_name.as_str()))
+            Some((&found.meta.object, class.controller_name.as_str()))
         }
         Spec::Ingress(ingress) => {
             let first = ObjectRef::new(ObjectKind::IngressClass, "", "");
@@ -59,7 +92,7 @@ fn class_of_other<'a>(objects: &Objects<'a>, object: &Object) -> Option<(&'a Obj
                 })
             };
             let (meta, class) = ingress.serving_class(classes)?;
-            (class.controller != INGRESS_CONTROLLER).then_some((&meta.object, class.controller.as_str()))
+            Some((&meta.object, class.controller.as_str()))
         }
         _ => None,
     }

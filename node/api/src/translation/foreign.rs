@@ -2,6 +2,9 @@
 //!
 //! There are too many to list, so they are recognized by the words in their kinds, fields and keys.
 
+mod replacements;
+mod settings;
+
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -52,7 +55,7 @@ pub(crate) struct Annotation {
     pub(crate) attaches: Vec<String>,
 }
 
-/// An object of a kind that meshgate does not read, and that protects routes or can be attached to them.
+/// An object of a kind that meshgate does not read. It protects routes, can be attached to them, or has known settings.
 pub(crate) struct ForeignObject {
     kind: String,
     group: String,
@@ -60,6 +63,8 @@ pub(crate) struct ForeignObject {
     name: String,
     pub(crate) protects: bool,
     pub(crate) targets: Vec<Target>,
+    /// What replaces its settings, if its kind is known.
+    pub(crate) advice: Option<String>,
 }
 
 /// What a policy applies to. `None` matches everything.
@@ -107,7 +112,7 @@ fn annotation(key: &str, value: &str) -> Option<Annotation> {
 }
 
 impl ForeignObject {
-    /// Returns `None` if the object has no bearing on the protection of routes.
+    /// Returns `None` if the object has no known settings, and no bearing on the protection of routes.
     pub(crate) fn of(value: &Value) -> Option<Self> {
         let (kind, (group, _)) = (value["kind"].as_str()?, value["apiVersion"].as_str()?.split_once('/')?);
         let (metadata, spec) = (&value["metadata"], &value["spec"]);
@@ -125,15 +130,10 @@ impl ForeignObject {
             Some(plugin) => is_protecting(plugin) && value["disabled"] != true,
             None => (!is_attached && is_protecting(kind)) || has_protecting_key(spec, if is_attached { 1 } else { 3 }),
         };
+        let advice = replacements::advice(group, kind, spec);
+        let is_relevant = is_attached || (protects && !targets.is_empty()) || advice.is_some();
         let (kind, group, name) = (kind.to_owned(), group.to_owned(), text(&metadata["name"]).unwrap_or_default());
-        (is_attached || (protects && !targets.is_empty())).then_some(ForeignObject {
-            kind,
-            group,
-            namespace,
-            name,
-            protects,
-            targets,
-        })
+        is_relevant.then_some(ForeignObject { kind, group, namespace, name, protects, targets, advice })
     }
 
     /// Whether an annotation in `namespace` means this object by `name`.

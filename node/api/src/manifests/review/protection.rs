@@ -9,8 +9,8 @@ use super::Objects;
 use crate::translation::foreign::{Annotation, Facts, ForeignObject, Labels, Target};
 use crate::translation::{about, code, unnamed};
 
-const ADVICE: &str = "meshgate does not enforce it, so this route is served without that protection. Replace it with \
-                      one of meshgate's access controls, or remove it";
+const EFFECT: &str = "meshgate does not enforce it, so this route is served without that protection";
+const GENERAL_ADVICE: &str = "Replace it with one of meshgate's access controls, or remove it";
 
 /// An object that a request passes through, and the listener if the route names one.
 struct Hop<'a> {
@@ -19,43 +19,49 @@ struct Hop<'a> {
     section: Option<&'a str>,
 }
 
-/// An error for each route and protection, and a warning for each policy that applies to none of the routes.
+/// An error for each route and protection. Other policies, and other objects with known settings, get a warning.
 pub(super) fn findings(
     objects: &Objects<'_>,
     routes: &[&Object],
     foreign: &[(String, &ForeignObject)],
 ) -> Vec<Finding> {
-    let policies: Vec<_> = foreign.iter().filter(|(_, object)| object.protects && !object.targets.is_empty()).collect();
+    let (policies, others): (Vec<_>, Vec<_>) =
+        foreign.iter().partition(|(_, object)| object.protects && !object.targets.is_empty());
+    let mut findings = BTreeSet::from_iter(others.into_iter().filter_map(|(origin, object)| {
+        let message = format!("{object} is ignored: meshgate does not support this kind. {}", object.advice.as_ref()?);
+        Some(unnamed(code::UNKNOWN_KIND, Severity::Warning, message, origin))
+    }));
     if policies.is_empty() && objects.values().all(|(_, facts)| facts.annotations.is_empty()) {
-        return Vec::new();
+        return findings.into_iter().collect();
     }
-    let mut findings = BTreeSet::new();
     let mut applied = vec![false; policies.len()];
     for route in routes {
         let name = &route.meta.object;
-        let mut report = |field: &str, what: String, origin: &str| {
-            let finding = unnamed(code::UNPROTECTED, Severity::Error, format!("{what}: {ADVICE}"), origin);
+        let mut report = |field: &str, what: String, advice: Option<&str>, origin: &str| {
+            let message = format!("{what}: {EFFECT}. {}", advice.unwrap_or(GENERAL_ADVICE));
+            let finding = unnamed(code::UNPROTECTED, Severity::Error, message, origin);
             findings.insert(about(name, field, finding));
         };
         let hops = hops(objects, route);
         for ((origin, policy), applied) in policies.iter().zip(&mut applied) {
             if hops.iter().any(|hop| policy.targets.iter().any(|target| applies(target, hop))) {
                 *applied = true;
-                report("", format!("{policy} is ignored"), origin);
+                report("", format!("{policy} is ignored"), policy.advice.as_deref(), origin);
             }
         }
         for hop in &hops {
             for Annotation { key, .. } in hop.facts.annotations.iter().filter(|it| protects(it, hop.name, foreign)) {
                 match hop.name == name {
-                    true => report(&format!("metadata.annotations[{key:?}]"), "is ignored".to_owned(), ""),
-                    false => report("", format!("the annotation {key:?} of {} is ignored", hop.name), ""),
+                    true => report(&format!("metadata.annotations[{key:?}]"), "is ignored".to_owned(), None, ""),
+                    false => report("", format!("the annotation {key:?} of {} is ignored", hop.name), None, ""),
                 }
             }
         }
     }
     for ((origin, policy), _) in policies.iter().zip(applied).filter(|(_, applied)| !applied) {
-        let message =
+        let mut message =
             format!("{policy} is ignored: meshgate does not enforce it. No route in these files depends on it");
+        message.extend(policy.advice.iter().map(|advice| format!(". {advice}")));
         findings.insert(unnamed(code::UNKNOWN_KIND, Severity::Warning, message, origin));
     }
     findings.into_iter().collect()
@@ -68,6 +74,11 @@ fn protects(annotation: &Annotation, on: &ObjectRef, foreign: &[(String, &Foreig
         named.peek().is_some() && named.all(|(_, object)| !object.protects)
     };
     annotation.attaches.is_empty() || !annotation.attaches.iter().all(is_harmless)
+}
+
+/// The objects that a route's requests pass through.
+pub(super) fn path_of<'a>(objects: &Objects<'a>, route: &'a Object) -> impl Iterator<Item = &'a Object> {
+    hops(objects, route).into_iter().filter_map(|hop| Some(objects.get(hop.name)?.0))
 }
 
 /// The route itself, its Services, and its parents up to their class.

@@ -21,7 +21,16 @@ pub(crate) fn resolve<'a>(
     let known = ObjectKind::GatewayParameters;
     if (group.as_str(), kind.as_str()) != (known.group(), known.name()) {
         let of = if group.is_empty() { String::new() } else { format!(" of {group}") };
-        return Err(format!("{kind}{of} {name:?} is not supported; refer to a {} of {}", known.name(), known.group()));
+        let advice = match kind.as_str() {
+            "EnvoyProxy" => ". With that object among its files, `meshctl analyze -f` names the fields to use",
+            "ConfigMap" => {
+                ". Its field service replaces Istio's key service. The keys for pods have no equivalent, because all \
+                 Gateways share one DaemonSet"
+            }
+            _ => "",
+        };
+        let ours = format!("{} of {}", known.name(), known.group());
+        return Err(format!("{kind}{of} {name:?} is not supported; refer to a {ours}{advice}"));
     }
     let namespace = namespace.as_deref().unwrap_or(own);
     match objects.get(known, namespace, name).map(|object| &object.spec) {
