@@ -40,7 +40,7 @@ use serde_json::Value;
 use self::access_log::AccessLog;
 use self::config::{Config, Input};
 pub use self::offers::one_label_below;
-pub use self::outcome::{INGRESS_HEADERS, REMOVED};
+pub use self::outcome::{CLIENT_ONLY, INGRESS_HEADERS, REMOVED};
 pub use self::print::print;
 pub use self::restrictions::auth_headers;
 use crate::connect::Mesh;

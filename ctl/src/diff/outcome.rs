@@ -153,7 +153,9 @@ pub const INGRESS_HEADERS: [(&str, &str); 5] = [
     ("x-original-forwarded-for", REMOVED),
     ("x-original-forwarded-host", REMOVED),
 ];
-/// The same for the request ID, which a class can turn off.
+/// The header that an Ingress sets if its class hides the chain of proxies.
+pub const CLIENT_ONLY: (&str, &str) = ("x-forwarded-for", "$remote_addr");
+/// The request ID of an Ingress, which a class can turn off.
 pub const REQUEST_ID: (&str, &str) = ("x-request-id", "$request_id");
 
 impl Outcome {

@@ -199,6 +199,7 @@ pub fn of_statements(statements: &[&Statement], facts: &mut Facts) {
     let mut conditions = Vec::new();
     for statement in statements {
         match statement {
+            _ if let Some(to) = root_redirect(statement) => of_target([to].into_iter(), facts),
             Statement::If(test, block) => {
                 let spelled = format!("if ({}) {{{}}}", condition(test), text::fingerprint(block));
                 conditions.push(spelled.clone());
@@ -225,6 +226,15 @@ pub fn of_statements(statements: &[&Statement], facts: &mut Facts) {
     if conditions.len() > 1 {
         facts.setting("order of conditions", conditions.join(" "));
     }
+}
+
+/// The target of an `if` that only redirects the path `/`, as `app-root` does. The request for `/` shows all of its effect.
+pub fn root_redirect(statement: &Statement) -> Option<&Template> {
+    let Statement::If(Condition { subject, test: Test::Equals(path), is_negated: false }, block) = statement else {
+        return None;
+    };
+    let [Statement::Redirect(_, to)] = &block[..] else { return None };
+    (subject.as_str() == "$uri" && path.as_str() == "/").then_some(to)
 }
 
 /// Adds a rewritten path or a location if it has variables whose values the requests leave open.

@@ -83,7 +83,6 @@ spell_fields! {
     ErrorPage { codes, intercept, content }
     Failover { on, tries, within }
     FailoverConditions { error, timeout, invalid_response, codes, non_idempotent }
-    Forwarding { client_header, address_only, hide_chain }
     HealthCheck { path, host, statuses, interval, timeout, unhealthy_after, healthy_after }
     LocalHost { namespaces }
     MirrorRequest { host, target, body }
@@ -139,7 +138,7 @@ spell_as!(CredentialSource => |source| match source {
     CredentialSource::Query(name) => format!("the query parameter {name}"),
 });
 
-/// Without the filters, the request ID and the head size, which are compared elsewhere.
+/// Without the filters, the request ID, the shortened `X-Forwarded-For` and the head size, which are compared elsewhere.
 impl Spell for TrafficSettings {
     fn spell(&self) -> String {
         let TrafficSettings {
@@ -153,8 +152,10 @@ impl Spell for TrafficSettings {
             concurrency_limit_status,
             ports,
         } = self;
+        let Forwarding { client_header, address_only, hide_chain: _ } = forwarding.clone().unwrap_or_default();
         named([
-            ("forwarding", forwarding.spell_nested()),
+            ("client address header", client_header.spell()),
+            ("trust in proxies", address_only.then_some("address only").spell()),
             ("underscores in headers", keep_underscores.then_some("kept").spell()),
             ("client body timeout", client_body_timeout.spell()),
             ("rate limit status", rate_limit_status.spell()),

@@ -9,7 +9,8 @@ use meshgate_core::table::{Branch, Matched, Trace};
 
 use super::config::Config;
 use super::outcome::{
-    self, Aspect, BACKEND, BODY, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, PATH, REMOVED, REQUEST_ID,
+    self, Aspect, BACKEND, BODY, CLIENT_ONLY, Ending, Facts, INGRESS_HEADERS, LOCATION, Outcome, PATH, REMOVED,
+    REQUEST_ID,
 };
 use super::probes::Probe;
 use super::settings::Spoken;
@@ -92,8 +93,9 @@ impl<'c> Tracer<'c> {
         outcome.is_ingress = trace.rule.is_some_and(|rule| rule.route.kind == Kind::Ingress);
         let facts = &mut outcome.facts;
         // Other requests may pass a condition that has stopped this one.
+        let mut conditions = trace.statements.iter().filter(|it| matches!(it, Statement::If(..)));
         let is_conditional =
-            !is_forwarded && trace.statements.iter().any(|it| matches!(it, Statement::If(..)) && it.restricts());
+            !is_forwarded && conditions.any(|it| it.restricts() && settings::root_redirect(it).is_none());
         if let Some(rule) = trace.rule.filter(|_| is_conditional) {
             let all = text::fingerprint(&(&rule.action.filters, &rule.action.backends));
             facts.setting("filters and backends behind a condition", all);
@@ -221,7 +223,9 @@ impl<'c> Tracer<'c> {
         }
         facts.add(Aspect::Target, PATH, branch.target.clone());
         headers(Aspect::RequestHeader, &branch.request_headers, &mut facts);
-        let implied = INGRESS_HEADERS.iter().filter(|_| branch.has_ingress_headers);
+        let forwarding = self.config.table.gateway_traffic(gateway).and_then(|traffic| traffic.forwarding.as_ref());
+        let client_only = forwarding.is_some_and(|it| it.hide_chain).then_some(&CLIENT_ONLY);
+        let implied = INGRESS_HEADERS.iter().chain(client_only).filter(|_| branch.has_ingress_headers);
         for (name, value) in implied.chain(branch.has_request_id.then_some(&REQUEST_ID)) {
             if branch.request_headers.iter().all(|(changed, _)| changed != name) {
                 facts.add(

@@ -20,7 +20,8 @@ const SWITCHES: &str = "disable-catch-all disable-svc-external-name enable-metri
     update-status watch-ingress-without-class";
 
 /// Flags that the generated objects reproduce.
-const REPRODUCED: &str = "configmap controller-class default-backend-service default-ssl-certificate \
+const REPRODUCED: &str = "watch-ingress-without-class \
+    configmap controller-class default-backend-service default-ssl-certificate \
     disable-svc-external-name enable-ssl-passthrough ingress-class ingress-class-by-name publish-service \
     tcp-services-configmap udp-services-configmap";
 
@@ -46,7 +47,7 @@ const STATUS: &str = "once an Ingress has the new class, its status shows the ad
 
 /// Flags without a counterpart: the name, the default, and what to do if it has another value.
 #[rustfmt::skip]
-const REPORTED: [(&str, &str, Severity, &str); 19] = [
+const REPORTED: [(&str, &str, Severity, &str); 18] = [
     ("annotations-prefix", ANNOTATIONS_PREFIX, Error, "meshgate reads only annotations that start with \
         nginx.ingress.kubernetes.io/; add each annotation under that prefix too"),
     ("apiserver-host", "", Warning, OTHER_CLUSTER),
@@ -69,8 +70,6 @@ const REPORTED: [(&str, &str, Severity, &str); 19] = [
     ("update-status", "true", Warning, STATUS),
     ("validating-webhook", "", Note, "meshgate has no admission webhook; a mistake affects only its own Ingress, and \
         `meshctl analyze` reports it"),
-    ("watch-ingress-without-class", "false", Warning, "meshgate serves an Ingress without a class only if the \
-        default IngressClass is one that it serves; set spec.ingressClassName"),
     ("watch-namespace", "", Warning, ALL_NAMESPACES),
     ("watch-namespace-selector", "", Error, ALL_NAMESPACES),
 ];

@@ -100,15 +100,19 @@ fn settle(inventory: &Inventory, controllers: &[Controller], options: &Options<'
         let own = open.own_objects(replacement);
         may.external_backends &= members.iter().chain(&own).any(|it| open.of(it) != closed.of(it))
             || members.iter().any(|it| open.asks_outside(it));
-        may.auth_services = members.iter().flat_map(|it| open.of(it)).filter_map(denied_auth_service).collect();
+        let findings = || members.iter().flat_map(|it| open.of(it));
+        may.auth_services = findings().filter_map(|it| denied_service(it, "/auth-url")).collect();
+        let aliased = |it: &Finding| Some((denied_service(it, ".service.name")?, it.object.clone()?.namespace));
+        may.aliased_services = findings().filter_map(aliased).collect();
     }
     attempt(&permissions)
 }
 
-/// The Service that `auth-url` may not name. Only the compiler knows which Service a short host name means.
-fn denied_auth_service(finding: &Finding) -> Option<ObjectRef> {
-    let is_denied = finding.code == codes::BACKEND_NOT_PERMITTED.id && finding.field.contains("/auth-url");
-    let mut words = finding.message.split_whitespace().filter(|_| is_denied);
+/// The Service that a field may not lead to. Only the compiler knows which Service a short host name means. Its message
+/// names that Service last, after any ExternalName Service.
+fn denied_service(finding: &Finding, field: &str) -> Option<ObjectRef> {
+    let is_denied = finding.code == codes::BACKEND_NOT_PERMITTED.id && finding.field.contains(field);
+    let mut words = finding.message.split_whitespace().rev().filter(|_| is_denied);
     words.find_map(|word| inventory::reference(ObjectKind::Service, word))
 }
 

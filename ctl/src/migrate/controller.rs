@@ -143,8 +143,15 @@ impl Controller {
             (None, Some(class)) => class == self.annotation_class() || class == self.new_class,
             // The API server gives an Ingress the default class when it creates it.
             (None, None) if self.gets_new_ingresses && ingress["metadata"]["uid"].is_null() => true,
-            (None, None) => self.arguments.is_on("watch-ingress-without-class"),
+            (None, None) => self.watches_without_class(ingress),
         }
+    }
+
+    /// Whether an Ingress names no class, and this controller serves such Ingresses.
+    pub fn watches_without_class(&self, ingress: &Value) -> bool {
+        ingress["spec"]["ingressClassName"].is_null()
+            && ingress["metadata"]["annotations"]["kubernetes.io/ingress.class"].is_null()
+            && self.arguments.is_on("watch-ingress-without-class")
     }
 
     /// The flag that makes this controller ignore an Ingress of its class.

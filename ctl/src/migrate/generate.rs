@@ -1,9 +1,10 @@
 //! Generates the IngressClass, the GatewayParameters and the ConfigMaps that reproduce a controller.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use meshgate_core::compile::INGRESS_CONTROLLER;
-use meshgate_core::object::{ObjectKind, ObjectRef};
+use meshgate_core::object::{Ingress, ObjectKind, ObjectRef};
 use serde_json::{Map, Value, json};
 
 use super::controller::{CONFIG_MAPS, Controller, HEADER_MAPS};
@@ -41,6 +42,8 @@ pub struct Options<'a> {
 pub struct Permissions {
     /// The Services that `auth-url` names from other namespaces.
     pub auth_services: BTreeSet<ObjectRef>,
+    /// The Services behind ExternalName Services of other namespaces, each with such a namespace.
+    pub aliased_services: BTreeSet<(ObjectRef, Arc<str>)>,
     /// Whether requests go to hosts outside the cluster.
     pub external_backends: bool,
 }
@@ -67,7 +70,8 @@ pub fn replacement(
     options: &Options<'_>,
     may: &Permissions,
 ) -> Replacement {
-    let out = Replacement { manifests: Vec::new(), steps: controller.steps.clone() };
+    let grants = may.aliased_services.iter().map(|(service, from)| grant(controller, service, from)).collect();
+    let out = Replacement { manifests: grants, steps: controller.steps.clone() };
     let mut generator = Generator { inventory, controller, options, out };
     let mut spec = json!({"ingress": generator.ingress(may), "preserveHeaderCase": true});
     if let Some(fields) = generator.log_fields() {
@@ -86,6 +90,13 @@ pub fn replacement(
         out.steps.push(Step::new(Note, "spec.ingress.tlsOffloaded", message));
     }
     out.steps.extend(DIFFERENCES.map(|message| Step::new(Note, "all Ingresses", message)));
+    out.steps.extend(may.aliased_services.iter().map(|(service, from)| {
+        let message = format!(
+            "gets a ReferenceGrant, because an ExternalName Service in {from} leads to it; that needs the CRDs of the \
+             Gateway API"
+        );
+        Step::new(Note, service.to_string(), message)
+    }));
     if may.external_backends {
         spec["externalBackends"] = json!({"enabled": true});
         let message = "is enabled, because Ingresses send requests to hosts outside the cluster. If such a host has the \
@@ -97,7 +108,9 @@ pub fn replacement(
         "apiVersion": "meshgate.dev/v1alpha1", "kind": "GatewayParameters",
         "metadata": {"name": name, "namespace": namespace}, "spec": spec,
     }));
-    let classes = Vec::from_iter(also_served(inventory, controller)).join(",");
+    let without_class = inventory.all("Ingress").any(|it| controller.watches_without_class(it));
+    let classes = also_served(inventory, controller).into_iter().chain(without_class.then_some(Ingress::NO_CLASS));
+    let classes = Vec::from_iter(classes).join(",");
     out.manifests.push(json!({
         "apiVersion": "networking.k8s.io/v1", "kind": "IngressClass",
         "metadata": {"name": name, "annotations": {"meshgate.dev/also-serves": classes}},
@@ -119,6 +132,19 @@ pub fn also_served<'a>(inventory: &Inventory, controller: &'a Controller) -> BTr
     let is_free = inventory.get(&ObjectRef::new(ObjectKind::IngressClass, "", own)).is_none();
     let is_used = is_free && inventory.all("Ingress").any(is_annotated);
     controller.classes.iter().map(String::as_str).chain(is_used.then_some(own)).collect()
+}
+
+/// A ReferenceGrant that lets the Ingresses of the namespace `from` reach a Service.
+fn grant(controller: &Controller, service: &ObjectRef, from: &str) -> Value {
+    let name = format!("{}-{}-for-{from}", controller.new_class, service.name);
+    json!({
+        "apiVersion": "gateway.networking.k8s.io/v1beta1", "kind": "ReferenceGrant",
+        "metadata": {"name": name, "namespace": &*service.namespace},
+        "spec": {
+            "from": [{"group": ObjectKind::Ingress.group(), "kind": "Ingress", "namespace": from}],
+            "to": [{"group": "", "kind": "Service", "name": &*service.name}],
+        },
+    })
 }
 
 fn named(object: &ObjectRef) -> Value {

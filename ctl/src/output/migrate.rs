@@ -1,5 +1,6 @@
 //! The output document of `migrate`.
 
+use meshgate_api::translation::UNKNOWN_TO_NGINX;
 use meshgate_core::compile::codes::SETTING_NOT_NEEDED;
 use meshgate_core::{intent, object};
 use serde::Serialize;
@@ -119,6 +120,7 @@ impl Step {
         let severity = match finding.severity {
             intent::Severity::Error => Severity::Error,
             intent::Severity::Warning if finding.code == SETTING_NOT_NEEDED.id => Severity::Note,
+            intent::Severity::Warning if finding.message.ends_with(UNKNOWN_TO_NGINX) => Severity::Note,
             intent::Severity::Warning => Severity::Warning,
         };
         let other = finding.object.as_ref().filter(|object| Some(*object) != owner);

@@ -291,7 +291,7 @@ impl<'t> Evaluation<'t, '_> {
     }
 
     fn expand(&mut self, template: &Template) -> Step<Vec<u8>> {
-        let value = template.expand(&self.variables()).ok_or(RuleReply::TOO_COSTLY)?;
+        let value = template.expand(&InStatement(self.variables(), template)).ok_or(RuleReply::TOO_COSTLY)?;
         self.spend(value.len())?;
         Ok(value)
     }
@@ -311,6 +311,23 @@ impl<'t> Evaluation<'t, '_> {
         self.set(Variable::QueryMark, if query.is_empty() { Vec::new() } else { b"?".into() });
         self.set(Variable::Query, query.clone().into_bytes());
         self.plan.query = Some(query);
+    }
+}
+
+/// Variables for a template of `if` or `set`. These run after the gateway has added its client to `X-Forwarded-For`, but
+/// in nginx `$http_x_forwarded_for` is the value that arrived.
+struct InStatement<'a>(RequestVariables<'a>, &'a Template);
+
+impl Variables for InStatement<'_> {
+    fn value(&self, variable: &Variable) -> Cow<'_, [u8]> {
+        let value = self.0.value(variable);
+        let is_chain = matches!(variable, Variable::Header(name) if name == "x-forwarded-for");
+        if !is_chain || !self.1.reads_received_chain() {
+            return value;
+        }
+        // A single entry stays. The header of an untrusted proxy is removed, so it is unknown whether one arrived.
+        let end = value.iter().rposition(|byte| *byte == b',').unwrap_or(value.len());
+        Cow::Owned(value[..end].to_vec())
     }
 }
 

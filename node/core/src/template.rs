@@ -107,6 +107,12 @@ impl Template {
         })
     }
 
+    /// Whether it has `$http_x_forwarded_for`. Its [`Variable`] is also that of the chain with this hop.
+    pub(crate) fn reads_received_chain(&self) -> bool {
+        const NAME: &[u8] = b"http_x_forwarded_for";
+        self.source.as_bytes().windows(NAME.len()).any(|text| text.eq_ignore_ascii_case(NAME))
+    }
+
     /// Whether each variable describes the request, so that nothing has to set it.
     pub fn reads_only_request(&self) -> bool {
         !self.variables().any(|it| matches!(it, Variable::Custom(_) | Variable::Group(_) | Variable::ResponseHeader(_)))

@@ -405,6 +405,31 @@ fn what_works_differently_in_some_combination_has_a_finding() {
         site.eventually("there is no finding", || !has_finding());
         site.declare(vec![ingress("app", path, "app", annotations)], "app");
         site.eventually(annotations[0], has_finding);
+        if path != "/" {
+            site.declare(vec![ingress("app", path, "app", annotations), ingress("root", "/", "app", &[])], "app");
+            site.eventually("another Ingress has the path /", || !has_finding());
+        }
         site.declare(vec![ingress("app", path, "app", &[])], "app");
     }
+}
+
+#[test]
+fn redirects_variables_and_ingresses_without_a_class_work_as_in_ingress_nginx() {
+    let snippet = r#"configuration-snippet: 'if ($http_x_forwarded_for != "192.0.2.4") { return 403; }'"#;
+    let objects = vec![
+        ingress("root", "/", "app", &["app-root: /home"]),
+        ingress("api", "/api/", "app", &[]).replace("ImplementationSpecific", "Prefix"),
+        ingress("office", "/office", "app", &[snippet]),
+        ingress("classless", "/classless", "next", &[]).replace("ingressClassName: ours, ", ""),
+    ];
+    let mut site = Site::start(174, "use-forwarded-headers: 'true'", "", objects.clone());
+    assert_has(&site.get("/?token=1", ""), &[" 302 ", "location: http://a.test/home\r\n"]);
+    assert_has(&site.get("/api?a=b", ""), &[" 301 ", "location: http://a.test/api/?a=b\r\n"]);
+    assert_has(&site.get("/office", "x-forwarded-for: 192.0.2.4\r\n"), &["pod=app"]);
+    assert_has(&site.get("/office", "x-forwarded-for: 192.0.2.5\r\n"), &[" 403 "]);
+    assert_has(&site.get("/classless", ""), &["pod=app"]);
+
+    site.class[0] = site.class[0].replacen("ours", "ours, annotations: {meshgate.dev/also-serves: '<none>'}", 1);
+    site.declare(objects, "app");
+    site.eventually("the class serves it", || site.get("/classless", "").contains("pod=next"));
 }

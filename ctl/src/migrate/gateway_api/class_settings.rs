@@ -43,6 +43,8 @@ pub struct ClassSettings {
     pub tls_options: Map<String, Value>,
     /// Whether the class replaces ingress-nginx.
     pub replaces_nginx: bool,
+    /// Whether a client over `limit-connections` gets another status than 503.
+    pub has_concurrency_status: bool,
     /// How all hosts differ.
     pub caveats: Caveats,
 }
@@ -118,18 +120,18 @@ impl ClassSettings {
             keep_underscores,
             head_size,
             client_body_timeout,
+            concurrency_limit_status,
             // These concern what only Ingresses and mapped ports have.
             omit_request_id: _,
             rate_limit_status: _,
-            concurrency_limit_status: _,
             ports: _,
         } = traffic;
-        let Forwarding { client_header, address_only, hide_chain } = forwarding.clone().unwrap_or_default();
+        self.has_concurrency_status = concurrency_limit_status.is_some();
+        let Forwarding { client_header, address_only, hide_chain: _ } = forwarding.clone().unwrap_or_default();
         unsupported_if(client_header.is_some(), "forwarded-for-header")?;
         unsupported_if(address_only, "a proxy that is trusted only with the client's address")?;
         self.policy.extend((*head_size > 0).then(|| ("maxHeadSize".to_owned(), policy::size(*head_size as u64))));
         let caveats = [
-            (hide_chain, "pods get the whole chain of a trusted proxy in X-Forwarded-For"),
             (*keep_underscores, "enable-underscores-in-headers is lost: set underscoresInHeaders in a RoutePolicy"),
             (client_body_timeout.is_some(), "client-body-timeout is lost: the peers' timeout applies"),
         ];
@@ -248,7 +250,9 @@ fn for_gateway(mut spec: Map<String, Value>) -> Map<String, Value> {
 /// The headers that every Ingress sets, which pods may trust, and those of `proxy-set-headers`.
 fn request_headers(parameters: &Parameters) -> Result<Option<Value>, Obstacle> {
     let mut headers = PolicyHeaders::default();
-    for (name, value) in diff::INGRESS_HEADERS {
+    let forwarding = parameters.traffic.as_ref().and_then(|traffic| traffic.forwarding.as_ref());
+    let client_only = forwarding.is_some_and(|it| it.hide_chain).then_some(diff::CLIENT_ONLY);
+    for (name, value) in diff::INGRESS_HEADERS.into_iter().chain(client_only) {
         let value = Template::parse(if value == diff::REMOVED { "" } else { value }).map_err(Obstacle)?;
         headers.set(name, &value)?;
     }

@@ -80,14 +80,15 @@ fn shared(source: &Source<'_>) -> Vec<Value> {
         })
     };
     let classes = source.assumed.iter().filter(|name| name.kind == ObjectKind::IngressClass).map(class);
-    read.chain(&source.added).map(without_moved_hosts).chain(classes).chain(verify::assumed_class(source)).collect()
+    read.chain(&source.added).map(for_comparison).chain(classes).chain(verify::assumed_class(source)).collect()
 }
 
-/// The output is compared with the Ingresses, also where an earlier output serves their hosts already.
-fn without_moved_hosts(manifest: &Value) -> Value {
+/// The output is compared with the Ingresses, also where an earlier output serves their hosts already. TCP and UDP ports
+/// stay with the class, and belong to no host.
+fn for_comparison(manifest: &Value) -> Value {
     let mut manifest = manifest.clone();
     if let Some(ingress) = manifest.pointer_mut("/spec/ingress").and_then(Value::as_object_mut) {
-        ingress.remove("movedHosts");
+        ingress.retain(|field, _| !["movedHosts", "tcpServices", "udpServices"].contains(&field.as_str()));
     }
     manifest
 }

@@ -18,6 +18,9 @@ use crate::migrate::inventory::entries;
 /// The CRD's limit for a ListenerSet.
 const MAX_LISTENERS: usize = 64;
 
+/// The label that names the Gateway of a ListenerSet, so that one policy can select all of those in a namespace.
+const PART_OF: &str = "app.kubernetes.io/part-of";
+
 /// The starts of the annotations that make cert-manager issue a certificate.
 const CERT_MANAGER: [&str; 3] = ["cert-manager.io/", "acme.cert-manager.io/", "kubernetes.io/tls-acme"];
 
@@ -78,6 +81,7 @@ impl GatewayWriter<'_> {
             let secret = ObjectRef::new(ObjectKind::Secret, &secret.namespace, &secret.name);
             sets.entry(claimants.get(&secret).cloned().unwrap_or(secret)).or_default().push(host);
         }
+        let mut hsts_policies = BTreeMap::new();
         for (owner, hosts) in &sets {
             for hosts in hosts.chunks(MAX_LISTENERS) {
                 let is_shared = |host: &HostPattern| users[host].iter().any(|user| **user != *owner.namespace);
@@ -88,7 +92,14 @@ impl GatewayWriter<'_> {
                 let wanted = ObjectRef::new(ObjectKind::ListenerSet, &owner.namespace, &owner.name);
                 let set = out.add_for(&owner.name, &wanted, spec);
                 out.annotate(&set, self.cert_manager_annotations(owner));
-                let companions = Vec::from_iter(self.hsts(&set, None, out));
+                let part_of = shortened(&gateway.name);
+                out.label(&set, PART_OF, &part_of);
+                let hsts = hsts_policies.entry(&owner.namespace).or_insert_with(|| {
+                    let selector = json!({"kind": set.kind.name(), "matchLabels": {PART_OF: part_of}});
+                    let name = format!("{}-hsts", self.class.name);
+                    self.hsts((&owner.namespace, &name), ("targetSelectors", selector), out)
+                });
+                let companions = Vec::from_iter(hsts.clone());
                 for &host in hosts {
                     let parent = Parent { object: set.clone(), section: section(host), companions: companions.clone() };
                     listeners.https.insert(host.clone(), parent);
@@ -125,7 +136,8 @@ impl GatewayWriter<'_> {
         let mut https = BTreeMap::new();
         if has_default {
             let section = section(&HostPattern::Any);
-            companions.extend(self.hsts(&gateway, Some(&section), out));
+            let name = format!("{}-hsts", gateway.name);
+            companions.extend(self.hsts((namespace, &name), ("targetRefs", target(&gateway, Some(&section))), out));
             https.insert(HostPattern::Any, Parent { object: gateway.clone(), section, companions: Vec::new() });
         }
         Listeners { http: Parent { object: gateway, section: "http".to_owned(), companions }, https }
@@ -171,12 +183,16 @@ impl GatewayWriter<'_> {
         }))
     }
 
-    /// Adds the policy that sets `Strict-Transport-Security` on HTTPS listeners.
-    fn hsts(&self, parent: &ObjectRef, section: Option<&str>, out: &mut Objects<'_>) -> Option<ObjectRef> {
+    /// Adds a policy that sets `Strict-Transport-Security` on the HTTPS listeners that its one target has.
+    fn hsts(
+        &self,
+        (namespace, name): (&str, &str),
+        (field, target): (&str, Value),
+        out: &mut Objects<'_>,
+    ) -> Option<ObjectRef> {
         let header = json!({"name": "Strict-Transport-Security", "value": self.settings.hsts.as_ref()?});
-        let spec = json!({"targetRefs": [target(parent, section)], "responseHeaders": {"set": [header]}});
-        let name = format!("{}-hsts", parent.name);
-        Some(out.add(&ObjectRef::new(ObjectKind::RoutePolicy, &parent.namespace, &name), spec))
+        let spec = json!({field: [target], "responseHeaders": {"set": [header]}});
+        Some(out.add(&ObjectRef::new(ObjectKind::RoutePolicy, namespace, name), spec))
     }
 
     /// The Ingress after which the ListenerSet of each Secret is named. cert-manager needs all hosts of a Secret in one

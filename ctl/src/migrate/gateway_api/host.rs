@@ -14,16 +14,28 @@ use super::rule::{Action, Entry, RuleConverter};
 use super::source::{RewriteStyle, Source, ingress_of};
 
 /// The fields of a RoutePolicy that admit only some requests.
-const ACCESS_FIELDS: [&str; 5] = ["addresses", "maxBodySize", "basicAuth", "externalAuth", "rateLimits"];
+const ACCESS_FIELDS: [&str; 6] =
+    ["addresses", "maxBodySize", "basicAuth", "externalAuth", "rateLimits", "maxConcurrentRequests"];
 
 /// A converted host.
 pub struct Converted {
     /// Its rules, the one with the highest precedence first.
     pub entries: Vec<Entry>,
-    /// Whether the order of some rules decides between them, so that they must be in one route.
-    pub needs_order: bool,
+    /// The rules that must be in one route, because their order decides between them.
+    pub order: Order,
     /// How it differs.
     pub caveats: Caveats,
+}
+
+/// Where the order of rules decides between them.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Order {
+    /// Nowhere.
+    Free,
+    /// Among the rules of one Ingress.
+    InIngress,
+    /// Also between the Ingresses of one namespace.
+    InNamespace,
 }
 
 /// Why a host stays an Ingress.
@@ -73,8 +85,15 @@ fn convert_rules(
     for compiled in &host.rules {
         let Some(name) = ingress_of(compiled.key) else { continue };
         let Some(ingress) = source.ingress(&name) else { continue };
-        let mut converter =
-            RuleConverter { source, name: &name, ingress, class: settings, rewrites, caveats: &mut caveats };
+        let mut converter = RuleConverter {
+            source,
+            name: &name,
+            ingress,
+            class: settings,
+            host: (class, pattern),
+            rewrites,
+            caveats: &mut caveats,
+        };
         let kept = |obstacle| Kept { ingress: Some(name.clone()), obstacle };
         // All rules of a host have the same ones.
         let own_locations = converter.locations(host, *compiled).map_err(kept)?;
@@ -94,7 +113,11 @@ fn convert_rules(
     }
     ranked.sort_by(|a, b| a.0.cmp(&b.0));
     let mut entries = locations;
-    entries.extend(ranked.into_iter().map(|(_, entry)| entry));
+    for (_, entry) in ranked {
+        if !entries.iter().any(|winner| shadows(winner, &entry)) {
+            entries.push(entry);
+        }
+    }
     for redirect in redirects {
         if entries.iter().all(|entry| entry.path != redirect.path) {
             entries.insert(0, redirect);
@@ -105,8 +128,15 @@ fn convert_rules(
         entries.extend(unmatched(source, class, pattern, &first)?.map(|action| Entry::catch_all(first, action)));
     }
     check_narrowed(&entries)?;
-    let needs_order = keep_precedence(&mut entries)?;
-    Ok(Converted { entries, needs_order, caveats })
+    let order = keep_precedence(&mut entries)?;
+    Ok(Converted { entries, order, caveats })
+}
+
+/// Whether a rule of another Ingress takes all requests of `loser`. In the Gateway API, the age of the routes would
+/// decide again.
+fn shadows(winner: &Entry, loser: &Entry) -> bool {
+    let is_only_path = |entry: &Entry| entry.headers.is_empty() && !entry.is_narrower;
+    winner.path == loser.path && winner.ingress != loser.ingress && is_only_path(winner) && is_only_path(loser)
 }
 
 /// A host that `spec.tls` does not list has TLS only if the certificate covers it, which a stand-in cannot tell.
@@ -168,9 +198,9 @@ fn check_narrowed(entries: &[Entry]) -> Result<(), Obstacle> {
 }
 
 /// An Ingress ranks a regex among the prefixes by its length, and an HTTPRoute before all of them. So this turns a
-/// prefix into a regex where it must win against one. Returns whether the order of rules matters.
-fn keep_precedence(entries: &mut [Entry]) -> Result<bool, Obstacle> {
-    let mut needs_order = false;
+/// prefix into a regex where it must win against one. Returns where the order of rules matters.
+fn keep_precedence(entries: &mut [Entry]) -> Result<Order, Obstacle> {
+    let mut order = Order::Free;
     for index in (0..entries.len()).rev() {
         let Some((winner, losers)) = entries[index..].split_first_mut() else { continue };
         let original = winner.path.clone();
@@ -181,9 +211,9 @@ fn keep_precedence(entries: &mut [Entry]) -> Result<bool, Obstacle> {
             winner.path = original.promoted();
         }
         for loser in rivals().filter(|it| is_tie(&winner.path, &it.path) && it.headers.len() >= winner.headers.len()) {
-            let is_same_route =
-                loser.ingress == winner.ingress && loser.to_https.is_some() == winner.to_https.is_some();
-            if !is_same_route || loser.headers.len() > winner.headers.len() {
+            let may_share_route = loser.ingress.namespace == winner.ingress.namespace
+                && loser.to_https.is_some() == winner.to_https.is_some();
+            if !may_share_route || loser.headers.len() > winner.headers.len() {
                 let problem = if loser.path == winner.path {
                     "have the same path, and the age of their HTTPRoutes would decide; remove it from the second"
                 } else {
@@ -191,10 +221,10 @@ fn keep_precedence(entries: &mut [Entry]) -> Result<bool, Obstacle> {
                 };
                 return Err(Obstacle(format!("{} and {} {problem}", winner.ingress, loser.ingress)));
             }
-            needs_order = true;
+            order = order.max(if loser.ingress == winner.ingress { Order::InIngress } else { Order::InNamespace });
         }
     }
-    Ok(needs_order)
+    Ok(order)
 }
 
 /// Whether an HTTPRoute prefers one path to another that is a prefix.

@@ -3,8 +3,10 @@
 //! It converts the compiled rules and not the annotations, so the defaults of the class and the canaries are already
 //! applied. Whatever it does not recognize keeps the host an Ingress.
 
+mod auth_service;
 mod class_settings;
 mod compare;
+mod drafts;
 mod files;
 mod filters;
 mod gateway;

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use meshgate_core::snapshot::HostPattern;
 
 use super::class_settings::ClassSettings;
+use super::drafts::{Draft, drafts};
 use super::gateway::GatewayWriter;
 use super::host::{self, Converted, Kept};
 use super::hosts::{self, Class, HostId};
 use super::objects::Objects;
 use super::obstacle::Obstacle;
-use super::routes::{self, Draft, RouteWriter};
+use super::routes::RouteWriter;
 use super::source::Source;
 
 /// The fate of every host.
@@ -55,7 +56,7 @@ impl<'a> Plan<'a> {
     fn add(&mut self, class: &Class<'a>, settings: ClassSettings) {
         for (pattern, host) in &class.hosts {
             let result = host::convert(self.source, class, &settings, pattern, host)
-                .and_then(|converted| Ok((routes::drafts(class, pattern, &converted)?, converted)));
+                .and_then(|converted| Ok((drafts(class, pattern, &converted)?, converted)));
             match result {
                 Ok((drafts, converted)) => {
                     self.drafts.insert(class.id(pattern), drafts);
@@ -97,11 +98,10 @@ impl<'a> Plan<'a> {
             let hosts = BTreeMap::from_iter(own.map(|(id, converted)| (&id.host, converted)));
             let Some(settings) = self.settings.get(class.name).filter(|_| !hosts.is_empty()) else { continue };
             let listeners = GatewayWriter { source, class, settings }.write(&hosts, &mut out);
-            let mut writer = RouteWriter::new(source, class, listeners);
-            for host in hosts.keys() {
-                let drafts = self.drafts.get(&class.id(host)).into_iter().flatten();
-                drafts.for_each(|draft| writer.write(host, draft, &mut out));
-            }
+            let drafts = hosts.keys().flat_map(|&host| {
+                self.drafts.get(&class.id(host)).into_iter().flatten().map(move |draft| (host, draft))
+            });
+            RouteWriter::new(source, class, listeners).write(drafts, &mut out);
         }
         out.add_grants();
         out

@@ -118,20 +118,18 @@ pub fn satisfy_any(spec: &mut PolicySpec, allowed: &[Cidr]) -> Result<(), Obstac
     Ok(())
 }
 
-/// `rateLimits`.
-pub fn rate_limits(limits: &ClientLimits) -> Result<Value, Obstacle> {
+/// `rateLimits` and `maxConcurrentRequests`.
+pub fn limits(limits: &ClientLimits) -> Result<impl Iterator<Item = (String, Value)>, Obstacle> {
     let ClientLimits { per_second, per_minute, burst, concurrent, exempt } = limits;
-    unsupported_if(*concurrent > 0, "limit-connections")?;
     unsupported_if(!exempt.is_empty(), "limit-allowlist")?;
     let limit = |(requests, per): (u32, &str)| {
         let burst = requests.saturating_mul((*burst).max(1));
         json!({"requests": requests, "per": per, "burst": burst, "scope": "Peer"})
     };
-    Ok([(*per_second, "1s"), (*per_minute, "1m")]
-        .into_iter()
-        .filter(|(requests, _)| *requests > 0)
-        .map(limit)
-        .collect())
+    let rates = [(*per_second, "1s"), (*per_minute, "1m")].into_iter().filter(|(requests, _)| *requests > 0);
+    let rates = Vec::from_iter(rates.map(limit));
+    let rates = (!rates.is_empty()).then(|| ("rateLimits".to_owned(), json!(rates)));
+    Ok(rates.into_iter().chain((*concurrent > 0).then(|| ("maxConcurrentRequests".to_owned(), json!(concurrent)))))
 }
 
 /// Notes that an existing policy's limit for each route gets looser when an Ingress becomes several routes.

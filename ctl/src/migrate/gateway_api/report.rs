@@ -101,6 +101,10 @@ fn advice(plan: &Plan<'_>, manifests: &[Value]) -> Vec<Step> {
     let mut steps = Vec::new();
     for class in &plan.classes {
         steps.extend(moving(plan, class, manifests));
+        if class.trusts_proxies() {
+            let message = "behind a Gateway, pods get no X-Original-Forwarded-For or X-Original-Forwarded-Host";
+            steps.push(Step::new(Severity::Note, format!("IngressClass {}", class.name), message));
+        }
         let mut listeners = class.gateway.iter().flat_map(|gateway| &gateway.listeners);
         if listeners.any(|listener| matches!(listener.protocol, Protocol::Tcp | Protocol::Udp)) {
             let message = "its TCP and UDP ports are not converted; keep the class, or write TCPRoutes and UDPRoutes";

@@ -1,197 +1,102 @@
-//! Generates the HTTPRoutes and RoutePolicies of converted hosts. Each Ingress gets its own routes for each host.
+//! Generates the HTTPRoutes and RoutePolicies of converted hosts. The hosts of an Ingress that have equal rules share a route.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meshgate_core::object::{ObjectKind, ObjectRef};
-use meshgate_core::snapshot::{HostPattern, StringMatch, ValueMatch};
+use meshgate_core::snapshot::HostPattern;
 use serde_json::{Map, Value, json};
 
-use super::filters::take_wildcard_origins;
+use super::drafts::{Draft, DraftRule, MAX_RULES};
 use super::gateway::{Listeners, Parent, hostname, slug};
-use super::host::Converted;
 use super::hosts::Class;
 use super::objects::Objects;
-use super::obstacle::{Obstacle, unsupported_if};
-use super::paths::{NewPath, Path};
+use super::paths::Path;
 use super::policy::{PolicySpec, compact};
-use super::rule::{Action, Entry};
+use super::rule::Action;
 use super::source::Source;
-use crate::diff::one_label_below;
-use crate::migrate::inventory::{entries, text};
+use crate::migrate::inventory::{entries, items, text};
 
-/// The CRD's limit for the rules of a route.
-const MAX_RULES: usize = 16;
-/// So many matches in each rule stay below the CRD's limit of 128 for a route.
-const MAX_MATCHES: usize = 7;
+/// The CRD's limits for the hostnames and the parents of a route.
+const MAX_HOSTS: usize = 16;
+const MAX_PARENTS: usize = 32;
 
 const EXTERNAL_DNS: &str = "external-dns.alpha.kubernetes.io/";
-
-/// The rules of one Ingress that share their listeners.
-pub struct Draft {
-    ingress: ObjectRef,
-    suffix: &'static str,
-    on_http: bool,
-    on_https: bool,
-    rules: Vec<DraftRule>,
-}
-
-struct DraftRule {
-    matches: Vec<Value>,
-    action: Action,
-}
-
-/// Sorts the rules of a host into routes.
-pub fn drafts(class: &Class<'_>, host: &HostPattern, converted: &Converted) -> Result<Vec<Draft>, Obstacle> {
-    let has_tls = !class.tls_hosts(host).is_empty();
-    let mut entries = Vec::from_iter(converted.entries.iter().flat_map(by_origin));
-    entries.iter_mut().for_each(|entry| entry.headers.extend(one_label(host)));
-    let mut drafts = Vec::new();
-    for ingress in BTreeSet::from_iter(entries.iter().map(|entry| &entry.ingress)) {
-        let own = entries.iter().filter(|entry| entry.ingress == *ingress).cloned();
-        let (secure, plain): (Vec<Entry>, Vec<Entry>) = own.partition(|entry| entry.to_https.is_some());
-        let draft = |suffix, entries: Vec<Entry>| Draft {
-            ingress: ingress.clone(),
-            suffix,
-            on_http: true,
-            on_https: true,
-            rules: merged(entries),
-        };
-        drafts.push(draft(if secure.is_empty() { "" } else { "-plain" }, plain));
-        if class.trusts_proxies() || !has_tls {
-            // TLS may have ended at a proxy, so the listener does not tell the scheme.
-            let both = secure.into_iter().flat_map(|entry| [with_tls(entry.clone()), redirect(&entry)]);
-            drafts.push(draft("", both.collect()));
-            continue;
-        }
-        let mut redirects = Vec::from_iter(secure.iter().map(redirect));
-        if let Some(all) = redirects
-            .iter()
-            .find(|entry| entry.path == Path::root() && entry.headers == Vec::from_iter(one_label(host)))
-            && entries.iter().all(|entry| entry.to_https.is_some() && redirect(entry).action == all.action)
-        {
-            redirects = vec![all.clone()];
-        }
-        drafts.push(Draft { on_https: false, ..draft("-redirect", redirects) });
-        drafts.push(Draft { on_http: false, ..draft("", secure) });
-    }
-    let is_split = drafts.iter().any(|draft| draft.rules.len() > MAX_RULES);
-    unsupported_if(is_split && converted.needs_order, "more than 16 rules whose order matters")?;
-    Ok(drafts)
-}
-
-/// The condition that keeps the `*` of a host to one label. In an HTTPRoute, it is any number of them.
-fn one_label(host: &HostPattern) -> Option<ValueMatch> {
-    let HostPattern::WildcardOneLabel(parent) = host else { return None };
-    Some(one_label_below(parent))
-}
-
-/// Gives the CORS origins with a wildcard a rule of their own, whose match admits only one label.
-fn by_origin(entry: &Entry) -> Vec<Entry> {
-    let mut others = entry.clone();
-    let is_standard = !entry.action.policy.contains_key("corsHandling");
-    let Some(regex) = others.action.filters.cors.as_mut().filter(|_| is_standard).and_then(take_wildcard_origins)
-    else {
-        return vec![others];
-    };
-    let mut allowed = entry.clone();
-    allowed.headers.push(ValueMatch { name: "origin".to_owned(), value: StringMatch::Regex(regex) });
-    vec![allowed, others]
-}
-
-/// The rule that redirects the requests of another to HTTPS.
-fn redirect(entry: &Entry) -> Entry {
-    let filters = entry.action.filters.to_https(entry.to_https.unwrap_or_default());
-    let mut policy = entry.action.for_redirect();
-    policy.remove("redirect");
-    Entry { action: Action { filters, policy, ..Action::default() }, ..entry.clone() }
-}
-
-/// Limits a rule to clients that use TLS, so that any other value is redirected. The proxy sets the header before it routes.
-fn with_tls(mut entry: Entry) -> Entry {
-    let value = StringMatch::Regex("(?i)^(https|wss) *(,|$)".to_owned());
-    entry.headers.push(ValueMatch { name: "x-forwarded-proto".to_owned(), value });
-    entry
-}
-
-/// Joins neighbors that differ only in their match.
-fn merged(entries: Vec<Entry>) -> Vec<DraftRule> {
-    let mut rules: Vec<DraftRule> = Vec::new();
-    for Entry { path, headers, action, .. } in entries {
-        let header = |ValueMatch { name, value }: &ValueMatch| match value {
-            StringMatch::Exact(value) => json!({"name": name, "value": value}),
-            StringMatch::Regex(value) => json!({"name": name, "type": "RegularExpression", "value": value}),
-        };
-        let matching = compact(json!({"path": path.manifest(), "headers": Vec::from_iter(headers.iter().map(header))}));
-        let needs_own_rule = matches!(action.filters.new_path, Some(NewPath::Prefix(_)));
-        match rules.last_mut() {
-            Some(last) if last.action == action && !needs_own_rule && last.matches.len() < MAX_MATCHES => {
-                last.matches.push(matching);
-            }
-            _ => rules.push(DraftRule { matches: vec![matching], action }),
-        }
-    }
-    rules
-}
 
 /// Generates the routes of one class.
 pub struct RouteWriter<'a> {
     source: &'a Source<'a>,
     class: &'a Class<'a>,
     listeners: Listeners,
-    /// The number of hosts of each Ingress, whether or not they are converted.
-    host_counts: BTreeMap<&'a ObjectRef, usize>,
-    /// The policies of each Ingress. Its hosts share them, as they shared its rate limits.
+    /// The policies of each Ingress. Its hosts share them, as they shared its rate limits. A namespace's policy with the
+    /// defaults of the class is listed under its own name.
     policies: BTreeMap<ObjectRef, Vec<(PolicySpec, ObjectRef)>>,
+}
+
+/// The hosts that share a route.
+struct Group<'d> {
+    draft: &'d Draft,
+    hosts: Vec<&'d HostPattern>,
 }
 
 impl<'a> RouteWriter<'a> {
     /// A writer of routes for these listeners.
     pub fn new(source: &'a Source<'a>, class: &'a Class<'a>, listeners: Listeners) -> Self {
-        let mut host_counts = BTreeMap::new();
-        for ingress in class.hosts.values().flat_map(|host| &host.ingresses) {
-            *host_counts.entry(ingress).or_default() += 1;
-        }
-        RouteWriter { source, class, listeners, host_counts, policies: BTreeMap::new() }
+        RouteWriter { source, class, listeners, policies: BTreeMap::new() }
     }
 
-    /// Adds the routes of a draft, and their policies.
-    pub fn write(&mut self, host: &HostPattern, draft: &Draft, out: &mut Objects<'_>) {
-        let id = self.class.id(host);
-        let Draft { ingress, suffix, .. } = draft;
-        let name = match self.host_counts.get(ingress) {
-            Some(1) => format!("{}{suffix}", ingress.name),
-            _ => format!("{}-{}{suffix}", ingress.name, slug(host)),
-        };
+    /// Adds the routes of the hosts' drafts, and their policies.
+    pub fn write<'d>(&mut self, drafts: impl Iterator<Item = (&'d HostPattern, &'d Draft)>, out: &mut Objects<'_>) {
+        let mut by_name: BTreeMap<(&ObjectRef, String), Vec<Group<'_>>> = BTreeMap::new();
+        let names = route_names(self.source, self.class);
+        for (host, draft) in drafts {
+            let name = names.get(&(&draft.ingress, host)).map_or(&*draft.ingress.name, String::as_str);
+            let groups = by_name.entry((&draft.ingress, format!("{name}{}", draft.suffix))).or_default();
+            let has_room = |group: &Group<'_>| {
+                let parents = self.parents(draft, &[&group.hosts[..], &[host]].concat());
+                group.hosts.len() < MAX_HOSTS && parents.len() <= MAX_PARENTS
+            };
+            match groups.iter_mut().find(|group| group.draft == draft && has_room(group)) {
+                Some(group) => group.hosts.push(host),
+                None => groups.push(Group { draft, hosts: vec![host] }),
+            }
+        }
+        for ((_, name), groups) in &by_name {
+            groups.iter().for_each(|group| self.write_group(name, group, out));
+        }
+    }
+
+    fn parents(&self, draft: &Draft, hosts: &[&HostPattern]) -> Vec<&Parent> {
+        let tls_hosts = hosts.iter().filter(|_| draft.on_https).flat_map(|host| self.class.tls_hosts(host));
+        let https = BTreeSet::from_iter(tls_hosts).into_iter().filter_map(|host| self.listeners.https.get(host));
+        draft.on_http.then_some(&self.listeners.http).into_iter().chain(https).collect()
+    }
+
+    fn write_group(&mut self, name: &str, Group { draft, hosts }: &Group<'_>, out: &mut Objects<'_>) {
+        let ingress = &draft.ingress;
         for rules in draft.rules.chunks(MAX_RULES) {
             let mut needed = Vec::new();
-            let rules = Vec::from_iter(rules.iter().map(|rule| self.rule(ingress, rule, &mut needed, out)));
-            let http = &self.listeners.http;
-            let tls_hosts = self.class.tls_hosts(host).into_iter().filter(|_| draft.on_https);
-            let https = tls_hosts.filter_map(|tls_host| self.listeners.https.get(tls_host));
-            let parents: Vec<&Parent> = draft.on_http.then_some(http).into_iter().chain(https).collect();
+            let rules = Vec::from_iter(rules.iter().map(|rule| self.rule(rule, &mut needed, out)));
+            let parents = self.parents(draft, hosts);
             let spec = compact(json!({
                 "parentRefs": Vec::from_iter(parents.iter().map(|parent| parent.reference(&ingress.namespace))),
-                "hostnames": Vec::from_iter(hostname(host)),
+                "hostnames": Vec::from_iter(hosts.iter().filter_map(|host| hostname(host))),
                 "rules": rules,
             }));
-            let wanted = ObjectRef::new(ObjectKind::HttpRoute, &ingress.namespace, &name);
+            let wanted = ObjectRef::new(ObjectKind::HttpRoute, &ingress.namespace, name);
             let route = out.add_for(&ingress.name, &wanted, spec);
-            out.annotate(&route, self.external_dns_annotations(ingress, host));
-            let of_parents = parents.into_iter().chain([http]).flat_map(|it| it.companions.iter().chain([&it.object]));
-            of_parents.chain(&needed).chain([&route]).for_each(|object| out.need(object, &id));
+            out.annotate(&route, self.external_dns_annotations(ingress, hosts));
+            let parents = parents.into_iter().chain([&self.listeners.http]);
+            let of_parents = parents.flat_map(|it| it.companions.iter().chain([&it.object]));
+            for object in of_parents.chain(&needed).chain([&route]) {
+                hosts.iter().for_each(|host| out.need(object, &self.class.id(host)));
+            }
         }
     }
 
     /// A rule names its policies in `ExtensionRef` filters, so that it responds with 500 while one is missing.
-    fn rule(
-        &mut self,
-        ingress: &ObjectRef,
-        rule: &DraftRule,
-        needed: &mut Vec<ObjectRef>,
-        out: &mut Objects<'_>,
-    ) -> Value {
+    fn rule(&mut self, rule: &DraftRule, needed: &mut Vec<ObjectRef>, out: &mut Objects<'_>) -> Value {
         let Action { filters, backends, session, policy, request_headers: _, attached } = &rule.action;
-        let own = (!policy.is_empty()).then(|| self.policy(ingress, policy, out));
+        let own = (!policy.is_empty()).then(|| self.policy(&rule.ingress, policy, out));
         let names = attached.iter().map(String::as_str).chain(own.iter().map(|policy| &*policy.name));
         let kind = ObjectKind::RoutePolicy;
         let references = names.map(|name| {
@@ -199,8 +104,9 @@ impl<'a> RouteWriter<'a> {
         });
         let filters = Vec::from_iter(references.chain(filters.manifest()));
         needed.extend(own);
+        let is_default = rule.matches == [json!({"path": Path::root().manifest()})];
         compact(json!({
-            "matches": rule.matches,
+            "matches": (!is_default).then_some(&rule.matches),
             "filters": filters,
             "backendRefs": backends,
             "sessionPersistence": session,
@@ -208,7 +114,10 @@ impl<'a> RouteWriter<'a> {
     }
 
     fn policy(&mut self, ingress: &ObjectRef, spec: &PolicySpec, out: &mut Objects<'_>) -> ObjectRef {
-        let known = self.policies.entry(ingress.clone()).or_default();
+        let defaults = format!("{}-defaults", self.class.name);
+        let defaults = ObjectRef::new(ObjectKind::RoutePolicy, &ingress.namespace, &defaults);
+        let is_shared = self.has_only_defaults(ingress, spec);
+        let known = self.policies.entry(if is_shared { defaults.clone() } else { ingress.clone() }).or_default();
         if let Some((_, name)) = known.iter().find(|(other, _)| other == spec) {
             return name.clone();
         }
@@ -220,13 +129,20 @@ impl<'a> RouteWriter<'a> {
             _ => "",
         };
         let wanted = ObjectRef::new(ObjectKind::RoutePolicy, &ingress.namespace, &format!("{}{suffix}", ingress.name));
-        let name = out.add_for(&ingress.name, &wanted, json!(spec));
+        let name = out.add_for(&ingress.name, if is_shared { &defaults } else { &wanted }, json!(spec));
         known.push((spec.clone(), name.clone()));
         name
     }
 
+    /// Whether a policy has only the body size and the timeouts that the class gives an Ingress without annotations.
+    fn has_only_defaults(&self, ingress: &ObjectRef, spec: &PolicySpec) -> bool {
+        let mut annotations = entries(&self.source.manifest(ingress)["metadata"]["annotations"]);
+        spec.keys().all(|field| field == "maxBodySize" || field == "timeouts")
+            && !annotations.any(|(key, _)| key.ends_with("body-size") || key.ends_with("timeout"))
+    }
+
     /// external-dns must not move the names of other hosts, which may stay Ingresses.
-    fn external_dns_annotations(&self, ingress: &ObjectRef, host: &HostPattern) -> Map<String, Value> {
+    fn external_dns_annotations(&self, ingress: &ObjectRef, hosts: &[&HostPattern]) -> Map<String, Value> {
         let mut carried = Map::new();
         for (key, value) in entries(&self.source.manifest(ingress)["metadata"]["annotations"]) {
             let value = match key.strip_prefix(EXTERNAL_DNS) {
@@ -234,7 +150,7 @@ impl<'a> RouteWriter<'a> {
                 Some("hostname") => {
                     let is_ours = |name: &&str| {
                         let named = HostPattern::of_ingress(&name.trim_end_matches('.').to_ascii_lowercase());
-                        named == *host || !self.class.hosts.contains_key(&named)
+                        hosts.contains(&&named) || !self.class.hosts.contains_key(&named)
                     };
                     let names = Vec::from_iter(text(value).split(',').map(str::trim).filter(is_ours));
                     if names.is_empty() {
@@ -248,4 +164,34 @@ impl<'a> RouteWriter<'a> {
         }
         carried
     }
+}
+
+/// The names of the routes for each Ingress and host, where that of the Ingress does not tell its hosts apart.
+///
+/// Hosts that an Ingress declares alike get one name. It does not depend on which of them are converted, so that a later
+/// run does not give the route of a moved host to another.
+fn route_names<'c>(source: &Source<'_>, class: &'c Class<'_>) -> BTreeMap<(&'c ObjectRef, &'c HostPattern), String> {
+    let mut hosts_of: BTreeMap<&ObjectRef, Vec<_>> = BTreeMap::new();
+    for (pattern, host) in &class.hosts {
+        for ingress in &host.ingresses {
+            let is_on_host =
+                |rule: &&Value| HostPattern::of_ingress(&text(&rule["host"]).to_ascii_lowercase()) == *pattern;
+            let rules = items(&source.manifest(ingress)["spec"]["rules"]).iter().filter(is_on_host);
+            let wildcard = (!matches!(pattern, HostPattern::Exact(_))).then_some(pattern);
+            let has_tls = !class.tls_hosts(pattern).is_empty();
+            let traits = (wildcard, has_tls, &host.ingresses, Vec::from_iter(rules.map(|rule| &rule["http"])));
+            hosts_of.entry(ingress).or_default().push((pattern, traits));
+        }
+    }
+    let mut names = BTreeMap::new();
+    for (ingress, hosts) in hosts_of {
+        if hosts.array_windows().all(|[(_, one), (_, next)]| one == next) {
+            continue;
+        }
+        for (host, traits) in &hosts {
+            let first = hosts.iter().find(|(_, other)| other == traits).map_or(*host, |(first, _)| first);
+            names.insert((ingress, *host), format!("{}-{}", ingress.name, slug(first)));
+        }
+    }
+    names
 }

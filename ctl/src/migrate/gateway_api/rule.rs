@@ -4,15 +4,16 @@
 use meshgate_core::object::{Ingress, ObjectKind, ObjectRef};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
-    Authorities, BackendTarget, BackendTls, ErrorBackend, Filter, HeaderModifier, HttpMatch, PathMatch, Rewrite, Rule,
-    Timeouts, ValueMatch,
+    Authorities, BackendTarget, BackendTls, ErrorBackend, Filter, HeaderModifier, HostPattern, HttpMatch, PathMatch,
+    Rewrite, Rule, Timeouts, ValueMatch,
 };
 use serde_json::{Value, json};
 
+use super::auth_service;
 use super::class_settings::ClassSettings;
 use super::filters::{self, Filters, HeaderChanges};
 use super::headers::PolicyHeaders;
-use super::hosts::HostRule;
+use super::hosts::{Class, HostRule};
 use super::obstacle::{Caveats, Obstacle, unsupported_if};
 use super::paths::{NewPath, Path};
 use super::policy::{self, PolicySpec};
@@ -110,6 +111,8 @@ pub struct RuleConverter<'a> {
     pub ingress: &'a Ingress,
     /// The settings of its class.
     pub class: &'a ClassSettings,
+    /// That class, and the host that is being converted.
+    pub host: (&'a Class<'a>, &'a HostPattern),
     /// How its rewrites are written.
     pub rewrites: RewriteStyle,
     /// The differences so far.
@@ -199,9 +202,21 @@ impl RuleConverter<'_> {
             }
             Filter::BodySize(bytes) => ("maxBodySize", policy::size(*bytes)),
             Filter::Clients(clients) => ("addresses", policy::addresses(clients)),
-            Filter::Limits(limits) => ("rateLimits", policy::rate_limits(limits)?),
+            Filter::Limits(limits) => {
+                if limits.concurrent > 0 && self.class.has_concurrency_status {
+                    self.caveats.insert("limit-conn-status-code is lost: the status is 503".to_owned());
+                }
+                entry.action.policy.extend(policy::limits(limits)?);
+                return Ok(());
+            }
             Filter::BasicAuth(auth) => {
                 ("basicAuth", policy::basic_auth(auth, self.ingress.options.passwords.as_ref(), own)?)
+            }
+            Filter::ExternalAuth(auth) if auth.target.is_none() || auth.options.local.is_some() => {
+                let (class, host) = self.host;
+                let auth = auth_service::resolve(self.source, class, (own, host), auth)?;
+                self.caveats.insert("auth-url names a host, and the policy asks the Service behind it".to_owned());
+                ("externalAuth", policy::external_auth(self.source, &auth, own)?)
             }
             Filter::ExternalAuth(auth) => ("externalAuth", policy::external_auth(self.source, auth, own)?),
             Filter::Balancing(balancing) => {

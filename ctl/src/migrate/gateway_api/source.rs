@@ -102,7 +102,8 @@ impl<'a> Source<'a> {
             let options = generate::Options { namespace: home, copy_config_maps: false };
             source.adopt(&pending, assess::assess(inventory, &pending, &options, None)?);
         }
-        let borrowed = source.classes().flat_map(|(_, class)| &class.also).map(String::as_str).collect();
+        let borrowed = source.classes().flat_map(|(_, class)| &class.also).map(String::as_str);
+        let borrowed = borrowed.filter(|name| *name != Ingress::NO_CLASS).collect();
         for object in stand_ins::of(inventory, &source.objects, &borrowed) {
             source.assumed.insert(object.meta.object.clone());
             source.objects.insert(object.meta.object.clone(), object);

@@ -1,7 +1,8 @@
 //! Converts the rewrites, redirects and statements of a rule. A standard filter is used wherever one exists.
 
 use meshgate_core::snapshot::rules::{
-    AfterRewrite, HeaderAction, HeaderRule, Pattern, Replacement, RequestRules, Statement, Substitution,
+    AfterRewrite, Condition, HeaderAction, HeaderRule, Pattern, Replacement, RequestRules, Statement, Substitution,
+    Test,
 };
 use meshgate_core::snapshot::{PathMatch, PathRewrite, Redirect};
 use meshgate_core::template::{Template, Variable};
@@ -103,6 +104,14 @@ impl RuleConverter<'_> {
                 }
                 Statement::Redirect(status, url) if is_own => {
                     entry.to_https = None;
+                    redirect_to(*status, url, path, entry)?;
+                }
+                Statement::If(condition, block)
+                    if is_always_true(condition, path)
+                        && let [Statement::Redirect(status, url)] = &block[..] =>
+                {
+                    entry.to_https = None;
+                    entry.action.filters.redirect = None;
                     redirect_to(*status, url, path, entry)?;
                 }
                 Statement::Rewrite(pattern, target) if is_own => {
@@ -216,6 +225,12 @@ impl RuleConverter<'_> {
             }
         }
     }
+}
+
+/// Whether a condition only compares the request's path with the exact path of its rule, as that of `app-root` does.
+fn is_always_true(Condition { subject, test, is_negated }: &Condition, path: &PathMatch) -> bool {
+    let (Test::Equals(text), PathMatch::Exact(path)) = (test, path) else { return false };
+    !is_negated && subject.as_str() == "$uri" && text.as_literal() == Some(path)
 }
 
 /// The path or URL of a rewrite, with its query.

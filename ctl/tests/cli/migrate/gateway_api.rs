@@ -81,7 +81,7 @@ fn a_tls_host_gets_a_listener_set_a_route_and_a_redirect() {
     );
     let redirect = &rules(&report, "a-redirect")[0]["filters"][0]["requestRedirect"];
     assert_eq!(*redirect, json!({"scheme": "https", "statusCode": 308}));
-    assert_eq!(find(&report, "RoutePolicy", "a")["spec"]["maxBodySize"], "8Mi");
+    assert_eq!(find(&report, "RoutePolicy", "meshgate-nginx-defaults")["spec"]["maxBodySize"], "8Mi");
 
     assert_eq!(place.convert("-f all.json --write out").code, 0);
     assert!(place.read("out/shop.yaml").contains("kind: ListenerSet"));
@@ -173,7 +173,7 @@ fn a_document_that_was_left_out_keeps_the_hosts_that_it_may_restrict() {
 fn a_certificate_that_a_staying_host_needs_keeps_only_its_own_hosts() {
     let mut sharing = ingress("shop/a", &[]);
     sharing["spec"]["tls"] = json!([{"secretName": "cert"}]);
-    let mut staying = ingress("shop/b", &[("limit-connections", "5")]);
+    let mut staying = ingress("shop/b", &[("limit-rps", "5"), ("limit-allowlist", "10.0.0.0/8")]);
     staying["spec"]["tls"] = json!([{"hosts": ["shop-b.example"]}]);
     let report = Place::with([sharing, staying, ingress("shop/c", &[])]).conversion("-f all.json");
     assert!(reason(&report, "shop-a.example").contains("shop-b.example would lose a restriction"));
@@ -290,7 +290,8 @@ fn a_wildcard_host_still_stands_for_one_label() {
 
 #[test]
 fn common_annotations_convert_without_a_difference() {
-    let cases: [&[(&str, &str)]; 22] = [
+    let cases: [&[(&str, &str)]; 24] = [
+        &[("limit-connections", "5")],
         &[("enable-cors", "true"), ("permanent-redirect", "https://new.example$request_uri")],
         &[("upstream-vhost", "web.internal:8080"), ("upstream-hash-by", "$request_uri")],
         &[("configuration-snippet", "add_header Cache-Control public;"), ("upstream-hash-by", "$arg_ID")],
@@ -310,6 +311,7 @@ fn common_annotations_convert_without_a_difference() {
         &[("proxy-read-timeout", "30"), ("proxy-send-timeout", "300")],
         &[("ssl-redirect", "false")],
         &[("app-root", "/home")],
+        &[("app-root", "/home?")],
         &[("from-to-www-redirect", "true"), ("server-alias", "b.example")],
         &[("upstream-vhost", "web.internal"), ("load-balance", "round_robin")],
         &[("permanent-redirect", "https://new.example$request_uri")],
@@ -332,10 +334,119 @@ fn behind_a_trusted_proxy_the_reported_scheme_decides_on_the_redirect() {
     objects[2]["data"] = json!({"use-forwarded-headers": "true", "proxy-real-ip-cidr": "10.0.0.0/8"});
     let report = Place::new(&objects).conversion("-f all.json");
     assert_eq!(find(&report, "GatewayParameters", "meshgate-nginx-gateway")["spec"]["trustedProxies"][0], "10.0.0.0/8");
+    assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
+    let headers = &find(&report, "RoutePolicy", "meshgate-nginx-gateway")["spec"]["requestHeaders"]["set"];
+    assert!(list(headers).contains(&json!({"name": "x-forwarded-for", "template": "$remote_addr"})));
     let [forward, redirect] = rules(&report, "a") else { panic!("{report:#}") };
     assert_eq!(forward["matches"][0]["headers"][0]["value"], "(?i)^(https|wss) *(,|$)");
     assert_eq!(redirect["matches"][0]["headers"], Value::Null);
     assert_eq!(forward["backendRefs"][0]["name"], "web");
+}
+
+/// An Ingress with TLS, and one path on each host.
+fn with_hosts(paths: &[(&str, &str)]) -> Value {
+    let mut web = ingress("shop/a", &[]);
+    web["spec"]["rules"] =
+        paths.iter().map(|(host, path)| on(host, path, web.clone())["spec"]["rules"][0].take()).collect();
+    web["spec"]["tls"] = json!([{"hosts": Vec::from_iter(paths.iter().map(|(host, _)| host)), "secretName": "cert"}]);
+    web
+}
+
+#[test]
+fn hosts_with_equal_rules_share_a_route() {
+    let web = with_hosts(&[("a.test", "/"), ("b.test", "/b"), ("c.test", "/")]);
+    let report = Place::with([web]).conversion("-f all.json");
+    assert_eq!(report["summary"]["converted"], 3, "{report:#}");
+    assert_eq!(names(&report, "HTTPRoute"), ["a-a.test", "a-a.test-redirect", "a-b.test", "a-b.test-redirect"]);
+    let spec = &find(&report, "HTTPRoute", "a-a.test")["spec"];
+    assert_eq!(spec["hostnames"], json!(["a.test", "c.test"]));
+    assert_eq!(Vec::from_iter(list(&spec["parentRefs"]).iter().map(|it| &it["sectionName"])), ["a.test", "c.test"]);
+
+    let names_of_many = Vec::from_iter((0..20).map(|number| format!("h{number}.test")));
+    let many = with_hosts(&Vec::from_iter(names_of_many.iter().map(|name| (name.as_str(), "/"))));
+    let report = Place::with([many]).conversion("-f all.json");
+    assert_eq!(report["summary"]["converted"], 20, "{report:#}");
+    assert_eq!(names(&report, "HTTPRoute"), ["a", "a-2", "a-redirect", "a-redirect-2"]);
+}
+
+#[test]
+fn ingresses_without_settings_share_the_policy_with_the_defaults() {
+    let own = ingress("shop/c", &[("proxy-body-size", "1m")]);
+    let report = Place::with([ingress("shop/a", &[]), ingress("shop/b", &[]), own]).conversion("-f all.json");
+    assert_eq!(report["summary"]["converted"], 3, "{report:#}");
+    assert_eq!(names(&report, "RoutePolicy"), ["meshgate-nginx-gateway", "c", "meshgate-nginx-defaults"]);
+}
+
+#[test]
+fn one_policy_sets_hsts_for_all_certificates_of_a_namespace() {
+    let mut second = with_tls(ingress("shop/b", &[]));
+    second["spec"]["tls"][0]["secretName"] = json!("other");
+    let report = Place::with([with_tls(ingress("shop/a", &[])), second]).conversion("-f all.json");
+    assert_eq!(report["summary"]["converted"], 2, "{report:#}");
+    assert_eq!(names(&report, "ListenerSet"), ["a", "b"]);
+    assert_eq!(Vec::from_iter(names(&report, "RoutePolicy").iter().filter(|it| it.ends_with("hsts"))).len(), 1);
+}
+
+#[test]
+fn one_redirect_to_https_stands_for_all_paths_of_a_host() {
+    let ingresses =
+        [("shop/a", "/"), ("shop/b", "/b")].map(|(name, path)| with_tls(on("a.test", path, ingress(name, &[]))));
+    let report = Place::with(ingresses).conversion("-f all.json");
+    assert_eq!(host(&report, "a.test")["verdict"], "converted", "{report:#}");
+    assert_eq!(names(&report, "HTTPRoute"), ["a", "a-redirect", "b"]);
+}
+
+#[test]
+fn a_path_that_another_ingress_shadows_is_left_out() {
+    let restricted = ingress("shop/a", &[("allowlist-source-range", "10.0.0.0/8")]);
+    let report =
+        Place::with([restricted, ingress("shop/b", &[])].map(|it| on("a.test", "/x", it))).conversion("-f all.json");
+    assert_eq!(host(&report, "a.test")["verdict"], "converted", "{report:#}");
+    assert_eq!(names(&report, "HTTPRoute"), ["a"]);
+}
+
+#[test]
+fn overlapping_regexes_of_one_namespace_keep_their_order_in_one_route() {
+    let wide = on("a.test", "/api/.*", ingress("shop/a", &[("use-regex", "true")]));
+    let annotations = [("use-regex", "true"), ("allowlist-source-range", "10.0.0.0/8")];
+    let narrow = |name| on("a.test", "/api/admin/.*", ingress(name, &annotations));
+    let report = Place::with([wide.clone(), narrow("shop/b")]).conversion("-f all.json");
+    assert_eq!(host(&report, "a.test")["verdict"], "converted", "{report:#}");
+    let policies = rules(&report, "a").iter().map(|rule| &rule["filters"][0]["extensionRef"]["name"]);
+    assert_eq!(Vec::from_iter(policies), ["b", "meshgate-nginx-defaults"]);
+
+    let report = Place::with([wide, narrow("bank/b"), service("bank/web")]).conversion("-f all.json");
+    assert!(reason(&report, "a.test").contains("overlapping paths"));
+}
+
+#[test]
+fn an_auth_url_with_a_host_becomes_the_service_behind_it() {
+    let place = |url, of_proxy: &[(&str, &str)]| {
+        let mut proxy = with_tls(on("a.test", "/oauth2", ingress("shop/proxy", of_proxy)));
+        proxy["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["name"] = json!("proxy");
+        let host = if url == "https://$host/oauth2/auth" { "a.test" } else { "b.test" };
+        let app = with_tls(on(host, "/", ingress("shop/a", &[("auth-url", url)])));
+        (Place::with([app, proxy, service("shop/proxy")]).conversion("-f all.json"), host)
+    };
+    for url in ["https://$host/oauth2/auth", "https://a.test/oauth2/auth"] {
+        let (report, name) = place(url, &[]);
+        assert_eq!(host(&report, name)["verdict"], "differs", "{report:#}");
+        let auth = &find(&report, "RoutePolicy", "a")["spec"]["externalAuth"];
+        assert_eq!([&auth["backendRef"]["name"], &auth["path"]], ["proxy", "/oauth2/auth"]);
+
+        let (report, name) = place(url, &[("rewrite-target", "/other")]);
+        assert!(reason(&report, name).contains("write the Service's name"), "{report:#}");
+    }
+}
+
+#[test]
+fn a_tcp_port_of_the_class_is_no_difference_of_its_hosts() {
+    let ports = object("v1", "ConfigMap", "edge/tcp", json!({"22": "shop/web:80"}));
+    let objects =
+        installation("--tcp-services-configmap=edge/tcp", [ports, service("shop/web"), ingress("shop/a", &[])]);
+    let report = Place::new(&objects).conversion("-f all.json");
+    assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
+    assert!(report["steps"].to_string().contains("its TCP and UDP ports are not converted"));
 }
 
 #[test]
@@ -503,7 +614,7 @@ fn a_second_run_gives_the_same_files_even_after_the_first_was_applied() {
 
 #[test]
 fn a_later_run_takes_nothing_from_a_host_that_has_moved() {
-    let blocked = ingress("shop/a-redirect", &[("limit-connections", "1")]);
+    let blocked = ingress("shop/a-redirect", &[("limit-rps", "5"), ("limit-allowlist", "10.0.0.0/8")]);
     let place = Place::with([with_tls(ingress("shop/a", &[])), blocked]);
     assert_eq!(names(&place.conversion("-f all.json --write out"), "HTTPRoute"), ["a", "a-redirect-2"]);
     let written = place.read("out/shop.yaml");

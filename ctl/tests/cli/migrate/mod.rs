@@ -201,10 +201,78 @@ fn flags_that_are_not_reproduced_are_reported() {
     let report = Place::new(&installation(flags, more)).report("-f all.json");
     let controller = &report["controllers"][0];
     assert_eq!(subjects(controller, "error"), ["--annotations-prefix", "--udp-services-configmap"]);
-    let warned = ["--brand-new", "--maxmind-license-key", "--watch-ingress-without-class", "--watch-namespace"];
+    let warned = ["--brand-new", "--maxmind-license-key", "--watch-namespace"];
     assert_eq!(subjects(controller, "warning"), warned);
-    assert_eq!(verdicts(&report), ["classless blocked", "prefixed blocked", "unwatched blocked", "fine ready"]);
+    assert_eq!(verdicts(&report), ["prefixed blocked", "unwatched blocked", "classless ready", "fine ready"]);
     assert!(!report.to_string().contains("hunter2"));
+}
+
+#[test]
+fn the_new_class_serves_ingresses_without_a_class_only_if_the_controller_did() {
+    let mut classless = ingress("shop/classless", &[]);
+    classless["spec"].as_object_mut().unwrap().remove("ingressClassName");
+    for (flags, expected, ready) in [("--watch-ingress-without-class", "nginx,<none>", 2), ("", "nginx", 1)] {
+        let report =
+            Place::new(&installation(flags, [classless.clone(), ingress("shop/a", &[])])).report("-f all.json");
+        let class = list(&report["manifests"]).last().unwrap();
+        assert_eq!(class["metadata"]["annotations"]["meshgate.dev/also-serves"], expected);
+        assert_eq!(report["summary"]["ready"], ready, "{report:#}");
+    }
+}
+
+#[test]
+fn what_behaves_as_in_ingress_nginx_is_ready() {
+    let on_shared_host = |name: &str, path: &str, annotations: &[(&str, &str)]| {
+        let mut ingress = ingress(name, annotations);
+        ingress["spec"]["rules"][0]["host"] = "shared.example".into();
+        ingress["spec"]["rules"][0]["http"]["paths"][0]["path"] = path.into();
+        ingress
+    };
+    let root = on_shared_host("shop/root", "/", &[]);
+    let redirect = on_shared_host("shop/a", "/old", &[("permanent-redirect", "https://new.example/")]);
+    let regex = on_shared_host("shop/a", "/api/v[12]", &[("use-regex", "true")]);
+    let cases = [
+        (vec![redirect.clone(), root.clone()], "ready"),
+        (vec![redirect], "differs"),
+        (vec![regex.clone(), root], "ready"),
+        (vec![regex, on_shared_host("shop/plain", "/docs", &[])], "differs"),
+        (vec![on_shared_host("shop/a", "/api/", &[])], "ready"),
+        (vec![ingress("shop/a", &[("app-root", "/home")])], "ready"),
+        (vec![ingress("shop/a", &[("ssl-protocols", "TLSv1.3")])], "ready"),
+        (vec![ingress("shop/a", &[("enable-opentracing", "true")])], "differs"),
+        (
+            vec![ingress("shop/a", &[("configuration-snippet", "if ($http_x_forwarded_for) { return 403; }")])],
+            "differs",
+        ),
+    ];
+    for (ingresses, verdict) in cases {
+        let report = Place::new(&installation("", ingresses)).report("-f all.json");
+        assert!(verdicts(&report).contains(&format!("a {verdict}")), "{:#}", report["ingresses"]);
+    }
+}
+
+#[test]
+fn an_external_name_for_another_namespace_gets_a_grant() {
+    let spec = json!({"type": "ExternalName", "externalName": "real.bank.svc.cluster.local", "ports": [{"port": 80}]});
+    let more = [object("v1", "Service", "shop/web", spec), service("bank/real"), ingress("shop/a", &[])];
+    let report = Place::new(&installation("", more)).report("-f all.json");
+    assert_eq!(verdicts(&report), ["a ready"]);
+    let grant = &report["manifests"][0];
+    assert_eq!(grant["metadata"]["namespace"], "bank");
+    assert_eq!(grant["spec"]["from"], json!([{"group": "networking.k8s.io", "kind": "Ingress", "namespace": "shop"}]));
+    assert_eq!(grant["spec"]["to"], json!([{"group": "", "kind": "Service", "name": "real"}]));
+}
+
+#[test]
+fn a_snippet_with_auth_request_is_pointed_to_auth_url() {
+    let snippets = [
+        ("configuration-snippet", "auth_request /check;"),
+        ("server-snippet", "location /check { proxy_pass http://a; }"),
+    ];
+    for snippet in snippets {
+        let report = Place::new(&installation("", [ingress("shop/a", &[snippet])])).report("-f all.json");
+        assert!(report["ingresses"][0]["steps"].to_string().contains("the annotation auth-url"), "{report:#}");
+    }
 }
 
 #[test]

@@ -67,6 +67,9 @@ pub use self::secret::PrivateKey;
 use crate::types;
 pub use exposure::reserve_addresses;
 
+/// The end of the finding for an annotation that ingress-nginx ignores too, so that a migration changes nothing.
+pub const UNKNOWN_TO_NGINX: &str = "and neither does ingress-nginx 1.x";
+
 /// The finding codes of this crate. They are stable, because users search for them.
 pub mod code {
     /// A file cannot be read or is too large.

@@ -39,9 +39,14 @@ impl Ingress {
         }
     }
 
+    /// The entry of [`IngressClass::also`] that stands for the Ingresses without a class. No class can have this name.
+    pub const NO_CLASS: &str = "<none>";
+
     /// The class that serves it: one that [also serves](IngressClass::also) its own class, or else its own.
     pub fn serving_class<'a, I: Iterator<Item = Class<'a>>>(&self, classes: impl Fn() -> I) -> Option<Class<'a>> {
-        let own = self.own_class(classes())?;
-        classes().find(|(_, class)| class.also.iter().any(|name| **name == *own.0.object.name)).or(Some(own))
+        let adopter = |wanted: &str| classes().find(|(_, class)| class.also.iter().any(|name| name == wanted));
+        let own = self.own_class(classes());
+        let of_own = own.and_then(|(meta, _)| adopter(&meta.object.name));
+        of_own.or_else(|| self.class.is_none().then(|| adopter(Self::NO_CLASS))?).or(own)
     }
 }

@@ -68,6 +68,17 @@ struct Reader<'a> {
     regexes: usize,
 }
 
+/// Why a directive closes its Ingress, with the annotation that replaces it if there is one.
+fn unsupported(name: &str, is_nested: bool) -> &'static str {
+    match name {
+        "auth_request" => "is not supported; put the URL that its location asks into the annotation auth-url",
+        "proxy_pass" if is_nested => {
+            "is not supported; use the annotation auth-url if auth_request names this location, or else a path of an Ingress"
+        }
+        _ => "is not supported",
+    }
+}
+
 fn problem(directive: &Directive, message: &str, closes: bool) -> Problem {
     Problem { line: directive.line, message: format!("{} {message}", shown(&directive.name)), closes }
 }
@@ -157,7 +168,7 @@ impl Reader<'_> {
                     Omission::Differs(why) => {
                         self.warnings.push(problem(directive, &format!("is ignored: {why}"), false))
                     }
-                    Omission::Unknown => return Err("is not supported".to_owned()),
+                    Omission::Unknown => return Err(unsupported(name, place.is_nested).to_owned()),
                 }
                 return Ok(None);
             }

@@ -2,7 +2,7 @@
 
 use super::{Annotations, NGINX, OURS, boolean};
 use crate::translation::check::Checker;
-use crate::translation::{code, spelling};
+use crate::translation::{UNKNOWN_TO_NGINX, code, spelling};
 
 /// Annotations that tune nginx internals. They are ignored silently.
 const TUNING: [&str; 20] = [
@@ -39,25 +39,40 @@ const GUARDS: &str = "allowlist-source-range whitelist-source-range denylist-sou
                       auth-url limit-rps limit-rpm limit-connections force-ssl-redirect \
                       auth-tls-secret auth-tls-verify-client auth-tls-match-cn";
 
-/// Annotations that are ignored with a warning, each with what happens instead or what replaces it.
+const NO_FASTCGI: &str = "FastCGI is not supported; run a web server in the pod";
+const NO_INFLUXDB: &str = "metrics are in the format of Prometheus";
+const PER_PEER: &str = "tracing is configured per peer, under traces in its configuration";
+
+/// Annotations that are ignored with a warning, each with what happens instead or what replaces it. An annotation of
+/// any ingress-nginx 1.x that meshgate does not read must be in one of these lists.
 const IGNORED: &[(&str, &str)] = &[
     ("connection-proxy-header", "connections to pods are kept alive, and upgraded when the client asks for that"),
     ("enable-access-log", "use GatewayParameters to turn the access log on or off for a Gateway"),
-    ("enable-opentelemetry", "tracing is configured per peer, under traces in its configuration"),
+    ("enable-influxdb", NO_INFLUXDB),
+    ("enable-opentelemetry", PER_PEER),
+    ("enable-opentracing", PER_PEER),
+    ("fastcgi-index", NO_FASTCGI),
+    ("fastcgi-params-configmap", NO_FASTCGI),
     ("global-rate-limit", "use limit-rps and limit-rpm, which each peer enforces separately"),
     ("global-rate-limit-ignored-cidrs", "limit-whitelist does the same for limit-rps and limit-rpm"),
     ("global-rate-limit-key", "limits are always keyed by client address"),
     ("global-rate-limit-window", "use limit-rps and limit-rpm, which each peer enforces separately"),
+    ("influxdb-host", NO_INFLUXDB),
+    ("influxdb-measurement", NO_INFLUXDB),
+    ("influxdb-port", NO_INFLUXDB),
+    ("influxdb-server-name", NO_INFLUXDB),
     ("limit-rate", "response bandwidth is not limited; limit-rps and limit-connections are supported"),
     ("limit-rate-after", "response bandwidth is not limited; limit-rps and limit-connections are supported"),
-    ("opentelemetry-operation-name", "tracing is configured per peer, under traces in its configuration"),
+    ("opentelemetry-operation-name", PER_PEER),
     ("opentelemetry-trust-incoming-span", "incoming trace context is always continued"),
+    ("opentracing-trust-incoming-span", "incoming trace context is always continued"),
     ("proxy-http-version", "pods get HTTP/1.1"),
     (
         "session-cookie-conditional-samesite-none",
         "the cookie is the same for all browsers; set SameSite with session-cookie-samesite",
     ),
     ("ssl-ciphers", "TLS 1.2 and 1.3 use a fixed set of modern cipher suites"),
+    ("use-port-in-redirects", "a redirect to HTTPS has no port"),
     ("x-forwarded-port", "X-Forwarded-Port is the listener's port"),
 ];
 
@@ -122,9 +137,13 @@ pub(super) fn report_remaining(annotations: Annotations, check: &mut Checker) ->
             );
             check.error(code::UNKNOWN_FIELD, &field, message);
         } else {
-            let action =
-                of(IGNORED, name).filter(|_| !ours).unwrap_or("this version of meshgate does not recognize it");
-            check.warn(code::UNSUPPORTED, &field, format!("is ignored: {action}"));
+            const UNKNOWN: &str = "this version of meshgate does not recognize it";
+            let message = match of(IGNORED, name) {
+                _ if ours => format!("is ignored: {UNKNOWN}"),
+                Some(action) => format!("is ignored: {action}"),
+                None => format!("is ignored: {UNKNOWN}, {UNKNOWN_TO_NGINX}"),
+            };
+            check.warn(code::UNSUPPORTED, &field, message);
         }
     }
     (broken, closes_hosts)

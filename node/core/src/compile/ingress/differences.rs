@@ -1,7 +1,5 @@
 //! Compares one Ingress with how ingress-nginx serves it: what it needs to behave the same, and findings for the rest.
 
-use std::collections::BTreeSet;
-
 use crate::compile::codes;
 use crate::compile::ingress_class::classes::ClassState;
 use crate::compile::ingress_class::members::key;
@@ -10,7 +8,7 @@ use crate::compile::route::backends;
 use crate::compile::world::World;
 use crate::intent::{BackendRef, IngressOptions, IngressPath, IngressPathType, PortRef};
 use crate::object::{Finding, Ingress, Meta, ObjectKind};
-use crate::snapshot::rules::Statement;
+use crate::snapshot::rules::{Condition, Statement, Test};
 use crate::snapshot::{AppProtocol, BackendTarget, Filter, HostPattern, IngressBehavior, PodPort};
 use crate::template::Variable;
 
@@ -38,7 +36,7 @@ impl Comparison<'_> {
         if self.class.controller.streams_requests {
             behavior.request_buffering.get_or_insert(false);
         }
-        let directories = self.directories().filter(|path| path.path_type == IngressPathType::ImplementationSpecific);
+        let directories = self.directories().filter(|path| path.path_type != IngressPathType::Exact);
         behavior.directories = directories.map(|path| path.path.clone()).collect();
         behavior
     }
@@ -79,25 +77,15 @@ impl Comparison<'_> {
         let mut report = |field: String, message: String| {
             findings.push(codes::DIFFERS_FROM_NGINX.at(&self.meta.object, field, message));
         };
-        for path in self.directories().filter(|path| !path.alias) {
-            let effect = match path.path_type {
-                IngressPathType::ImplementationSpecific => continue,
-                IngressPathType::Prefix => "matches this path",
-                IngressPathType::Exact => "does not match this path",
-            };
+        for path in self.directories().filter(|path| !path.alias && path.path_type == IngressPathType::Exact) {
             let message = format!(
-                "a request without the last slash {effect}, as the Ingress specification says; ingress-nginx \
-                 redirects it to {}. For that, use pathType ImplementationSpecific",
+                "a request without the last slash does not match this path; ingress-nginx redirects it to {}. If \
+                 clients send such requests, add that path too",
                 path.path
             );
             report(format!("{}.path", path.field), message);
         }
         let options = &self.ingress.options;
-        if options.app_root.as_ref().is_some_and(|root| !root.contains(['$', '?', '#'])) {
-            let message = "the redirect keeps the request's query, which ingress-nginx drops; to drop it, end the \
-                           value with '?'";
-            report(annotation("app-root"), message.to_owned());
-        }
         self.of_options().into_iter().for_each(|(name, message)| report(annotation(name), message));
         let snippets =
             [("configuration-snippet", &options.location_snippet), ("server-snippet", &options.server_snippet)];
@@ -111,8 +99,27 @@ impl Comparison<'_> {
                 );
                 report(annotation(name), message);
             }
+            if statements.iter().any(|it| it.any(&|it| self.misreads_chain(it))) {
+                let message = "unless a trusted proxy has sent that header, $http_x_forwarded_for in `if` and `set` is the \
+                               client's address; if a load balancer sets it, trust that with use-forwarded-headers or \
+                               trustedProxies, and test $remote_addr";
+                report(annotation(name), message.to_owned());
+            }
         }
         findings
+    }
+
+    /// Whether a statement needs an `X-Forwarded-For` that the class removes, or tests whether that header is missing.
+    fn misreads_chain(self, statement: &Statement) -> bool {
+        let (template, tests_presence) = match statement {
+            Statement::Set(_, value) => (value, false),
+            Statement::If(Condition { subject, test, .. }, _) => (
+                subject,
+                matches!(test, Test::IsSet) || matches!(test, Test::Equals(other) if other.as_str().is_empty()),
+            ),
+            _ => return false,
+        };
+        template.reads_received_chain() && (tests_presence || !self.class.trusts_proxies)
     }
 
     /// Annotations that cannot work where a load balancer terminates TLS.
@@ -155,14 +162,10 @@ impl Comparison<'_> {
         differences
     }
 
-    /// A host on which the Ingress leaves some paths unmatched.
+    /// A host of the Ingress on which no Ingress matches all paths.
     fn host_without_root(self) -> Option<HostPattern> {
         let paths = || self.ingress.paths.iter().filter(|path| !path.alias && self.ingress.default_backend.is_none());
-        let is_root = |path: &IngressPath| {
-            path.path_type != IngressPathType::Exact && ["", "/", "/.*", "/(.*)", "/?(.*)"].contains(&&*path.path)
-        };
-        let covered: BTreeSet<HostPattern> = paths().filter(|path| is_root(path)).map(host).collect();
-        paths().map(host).find(|host| !covered.contains(host))
+        paths().map(host).find(|host| !self.class.has_root(host))
     }
 
     /// Reports when the Service or another Ingress overrides the protocol or the TLS settings for a backend.

@@ -316,7 +316,7 @@ impl<'a> IngressRuleCompiler<'a> {
             self.unit.findings.push(codes::REGEX_INVALID.at(&self.meta.object, field, message));
             return instead;
         }
-        if let Some(other) = self.class.plain(&host(path)) {
+        if let Some(other) = self.class.with_literal_path(&host(path)) {
             let message = format!(
                 "the paths of {other} on the same host are matched literally; ingress-nginx would treat them as \
                  regular expressions, because this Ingress enables them"

@@ -65,7 +65,7 @@ pub(crate) fn attach(
             made.path.extend(rewrite_target(options, snippet, rule));
             adapt(&mut made, rule, &meta.object.namespace);
         } else if matches!(path_of(rule), Some(PathMatch::Exact(path)) if path == "/") {
-            made.host.extend(app_root(options, made.host.is_empty()));
+            made.host.extend(app_root(options, made.host.is_empty() && !class.is_migrated));
         }
         set_subdomain(&mut made, rule);
         size += made.host.iter().chain(&made.path).map(Statement::size).sum::<usize>();
@@ -177,9 +177,10 @@ fn set_subdomain(rules: &mut RequestRules, rule: &Rule) {
     }
 }
 
-/// `app-root`, if the plain redirect of its rule would lack variables or come after a location of the host.
-fn app_root(options: &IngressOptions, is_alone: bool) -> Option<Statement> {
-    let root = options.app_root.as_ref().filter(|root| !is_alone || root.contains(['$', '?', '#']))?;
+/// `app-root` as in ingress-nginx, unless the plain redirect of its rule will do. That one has no variables, keeps the query
+/// and comes after the locations of the host.
+fn app_root(options: &IngressOptions, may_be_plain: bool) -> Option<Statement> {
+    let root = options.app_root.as_ref().filter(|root| !may_be_plain || root.contains(['$', '?', '#']))?;
     let target = Template::parse(&format!("$scheme://$http_host{root}")).ok()?;
     let test = Test::Equals(Template::literal("/"));
     let condition = Condition { subject: Template::parse("$uri").ok()?, test, is_negated: false };

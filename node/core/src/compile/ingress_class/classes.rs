@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::controller::Controller;
 use super::members::{self, IngressEntry, gateway_key, key};
-use super::paths::{host, other_way, path_match};
+use super::paths::{host, is_root, other_way, path_match};
 use super::tls_hosts::{TlsHosts, claims};
 use crate::collections::HashMap;
 use crate::compile::codes;
@@ -18,7 +18,7 @@ use crate::compile::objects::store::Objects;
 use crate::object::{Finding, Ingress, IngressParameters, Meta, Object, ObjectKind, ObjectRef, Spec};
 use crate::resource::Gateway;
 use crate::snapshot::ExternalAccess;
-use crate::snapshot::{GatewayAddress, HostPattern, Key, Listener, Parameters, PathMatch, Protocol, TlsHost};
+use crate::snapshot::{GatewayAddress, HostPattern, Key, Listener, Parameters, Protocol, TlsHost};
 
 /// Classes by the key of their implicit Gateway.
 pub(crate) type Classes = BTreeMap<Key, ClassState>;
@@ -75,6 +75,8 @@ struct HostUsers {
     /// Ingresses with literal paths. Those in `expressions` have regex paths.
     plain: BTreeSet<RouteCandidate>,
     expressions: BTreeSet<RouteCandidate>,
+    /// Those in `plain` with a path that would match more requests as a regex.
+    literals: BTreeSet<RouteCandidate>,
     /// Canary Ingresses.
     canaries: BTreeSet<RouteCandidate>,
     /// Ingresses with host-wide annotations.
@@ -93,6 +95,7 @@ struct Roles {
     alias: bool,
     redirect: bool,
     plain: bool,
+    literal: bool,
     expression: bool,
     canary: bool,
     /// The aliases that it gives the host.
@@ -127,8 +130,7 @@ fn roles(ingress: &Ingress) -> BTreeMap<HostPattern, Roles> {
     let (default, expression) = (ingress.default_backend.is_some(), ingress.options.regex);
     let mut all: BTreeMap<HostPattern, Roles> = BTreeMap::new();
     for path in &ingress.paths {
-        let root =
-            matches!(path_match(ingress, path), PathMatch::Prefix(root) | PathMatch::RegexPrefix(root) if root == "/");
+        let root = is_root(&path_match(ingress, path));
         let roles = all.entry(host(path)).or_default();
         roles.default = default;
         if path.alias {
@@ -136,6 +138,7 @@ fn roles(ingress: &Ingress) -> BTreeMap<HostPattern, Roles> {
             continue;
         }
         roles.passthrough_target |= ingress.options.tls.passthrough && path.path == "/";
+        roles.literal |= !expression && !root;
         (roles.root, roles.plain, roles.expression) = (roles.root || root, !expression, expression);
     }
     for (name, roles) in all.iter_mut().filter(|(_, roles)| roles.plain || roles.expression) {
@@ -172,15 +175,17 @@ impl HostUsers {
 
     /// Adds (`comes`) or removes an Ingress, and collects the affected Ingresses in `concerned`.
     fn update(&mut self, who: &RouteCandidate, roles: &Roles, comes: bool, concerned: &mut BTreeSet<Key>) {
-        let first = self.plain.first().cloned();
+        let first = self.literals.first().cloned();
         let oldest = self.oldest().cloned();
         let had_expressions = !self.expressions.is_empty();
+        let had_root = !self.roots.is_empty();
         let sets = [
             (&mut self.roots, roles.root),
             (&mut self.defaults, roles.default),
             (&mut self.aliases, roles.alias),
             (&mut self.redirects, roles.redirect),
             (&mut self.plain, roles.plain),
+            (&mut self.literals, roles.literal),
             (&mut self.expressions, roles.expression),
             (&mut self.canaries, roles.canary),
             (&mut self.restricting, roles.restricts),
@@ -202,10 +207,10 @@ impl HostUsers {
         if roles.plain || roles.expression || roles.alias {
             concerned.extend(self.redirects.iter().map(RouteCandidate::key));
         }
-        if self.plain.first() != first.as_ref() {
+        if self.literals.first() != first.as_ref() {
             concerned.extend(self.expressions.iter().map(RouteCandidate::key));
         }
-        if had_expressions == self.expressions.is_empty() {
+        if had_expressions == self.expressions.is_empty() || had_root == self.roots.is_empty() {
             concerned.extend(self.mains());
         }
         let redirect_differs = roles.tls && self.count_tls(who.key().namespace, comes);
@@ -422,9 +427,14 @@ impl ClassState {
         self.hosts.get(host).is_some_and(|uses| uses.roots.iter().any(|owner| *owner != own))
     }
 
-    /// Returns the oldest Ingress with literal paths on a host.
-    pub(crate) fn plain(&self, host: &HostPattern) -> Option<Key> {
-        self.hosts.get(host)?.plain.first().map(RouteCandidate::key)
+    /// Returns whether an Ingress has a rule for all paths of a host.
+    pub(crate) fn has_root(&self, host: &HostPattern) -> bool {
+        self.hosts.get(host).is_some_and(|uses| !uses.roots.is_empty())
+    }
+
+    /// Returns the oldest Ingress with a literal path on a host, other than the prefix `/`.
+    pub(crate) fn with_literal_path(&self, host: &HostPattern) -> Option<Key> {
+        self.hosts.get(host)?.literals.first().map(RouteCandidate::key)
     }
 
     /// Returns whether an Ingress has regex paths on a host.

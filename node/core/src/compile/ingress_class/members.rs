@@ -61,7 +61,7 @@ pub(crate) fn class_of<'a>(objects: &'a Objects, (meta, ingress): IngressEntry<'
 pub(crate) fn is_borrowed(objects: &Objects, class: &Meta, ingress: &Ingress) -> bool {
     match &ingress.class {
         Some(name) => **name != *class.object.name,
-        None => ingress.own_class(objects.ingress_classes()).is_some_and(|(default, _)| default.object != class.object),
+        None => ingress.own_class(objects.ingress_classes()).is_none_or(|(default, _)| default.object != class.object),
     }
 }
 

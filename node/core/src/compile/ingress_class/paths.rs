@@ -29,6 +29,15 @@ pub(crate) fn path_match(ingress: &Ingress, path: &IngressPath) -> PathMatch {
     }
 }
 
+/// Returns whether a match is one of the usual ways to cover all paths.
+pub(super) fn is_root(path: &PathMatch) -> bool {
+    match path {
+        PathMatch::Prefix(text) => text == "/",
+        PathMatch::RegexPrefix(text) => ["/", "/.*", "/(.*)", "/?(.*)", "/()(.*)"].contains(&text.as_str()),
+        _ => false,
+    }
+}
+
 /// Returns a prefix match on whole segments. An empty path is the root.
 pub(crate) fn prefix(path: &str) -> PathMatch {
     PathMatch::Prefix(if path.is_empty() { "/".to_owned() } else { path.to_owned() })
