@@ -99,8 +99,8 @@ NEIGHBOURS = [
     Suite("keda", "KEDA scales a workload whose traffic waits", 15, ["conformance/keda --bin {bin}"], ("prometheus", "openssl"), OWN_CLUSTER),
     Suite("metallb", "Behind MetalLB", 15, ["conformance/metallb --bin {bin}"], cluster=OWN_CLUSTER),
     Suite("flannel", "On Flannel with kube-router", 30, ["conformance/pod-networks flannel --bin {bin}"], (*WORKLOADS, "ipset"), OWN_CLUSTER),
-    Suite("cilium", "On Cilium beside kube-proxy", 40, ["conformance/pod-networks cilium --bin {bin}"], CILIUM, OWN_CLUSTER),
-    Suite("cilium-kpr", "On Cilium with its kube-proxy replacement", 50, ["conformance/pod-networks cilium-kpr --bin {bin}"], CILIUM, OWN_CLUSTER),
+    Suite("cilium", "On Cilium beside kube-proxy", 55, ["conformance/pod-networks cilium --bin {bin}"], CILIUM, OWN_CLUSTER),
+    Suite("cilium-kpr", "On Cilium with its kube-proxy replacement", 65, ["conformance/pod-networks cilium-kpr --bin {bin}"], CILIUM, OWN_CLUSTER),
 ]
 
 # stall-runtime and deadly-route need a debug build, with which .ci/run runs them. stock-kernel reports both as skipped.

@@ -24,6 +24,9 @@ build_cilium() {
   rmdir "$cilium_files/built"
   cp -r --no-preserve=mode "$source/bpf" "$cilium_files/bpf"
   cp -r --no-preserve=mode "$source/install/kubernetes/cilium" "$cilium_files/chart"
+  # The release of the API that Cilium is built with.
+  source=$(cd cilium && go list -m -f '{{.Dir}}' sigs.k8s.io/network-policy-api)
+  install -m 644 "$source"/config/crd/experimental/*_clusternetworkpolicies.yaml "$cilium_files/cluster-network-policy.yaml"
 }
 require_cilium() {
   local missing=() program
@@ -88,7 +91,9 @@ configure_cilium() { # applies the chart's ConfigMap, and writes it out as the k
     --set "ipam.operator.clusterPoolIPv4PodCIDRList={$cluster_cidr}"
     # The operator would taint every node, because it finds no pod of the agent there.
     --set operator.setNodeTaints=false
+    --set k8sClusterNetworkPolicy.enabled=true
   )
+  kubectl apply --server-side -f "$cilium_files/cluster-network-policy.yaml" >/dev/null
   [[ $proxy_mode != none ]] || values+=(--set kubeProxyReplacement=true)
   [[ -z ${MESHGATE_LAB_CILIUM_SET:-} ]] || values+=(--set "$MESHGATE_LAB_CILIUM_SET")
   helm template cilium "$cilium_files/chart" --namespace kube-system --show-only templates/cilium-configmap.yaml "${values[@]}" |
