@@ -1,12 +1,14 @@
 //! Finds the Service behind an `auth-url` that names the host of an Ingress. A RoutePolicy can ask only a Service.
 
 use meshgate_core::compile::precedence::precedence;
-use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Filter, HostPattern, HttpMatch, PathMatch};
+use meshgate_core::snapshot::{BackendTarget, ExternalAuth, Filter, HostPattern, HttpMatch, Key, PathMatch};
 
 use super::hosts::{Class, HostRule};
 use super::obstacle::Obstacle;
 use super::paths::Path;
 use super::source::Source;
+
+const ADVICE: &str = "write the Service's name in auth-url, as in http://proxy.auth.svc.cluster.local:4180/oauth2/auth";
 
 /// Returns the filter with the Service in place of the host. It belongs to an Ingress of `namespace` on `own_host`.
 pub fn resolve(
@@ -21,13 +23,18 @@ pub fn resolve(
         Some(local) => local.namespaces.is_empty() || local.namespaces.iter().any(|it| **it == *rule.key.namespace),
         None => *rule.key.namespace == *namespace,
     };
-    let rule = serving_rule(class, host, path).filter(is_trusted);
-    let Some(target) = rule.and_then(|rule| only_service(source, rule, auth.options.tls)) else {
-        return Err(Obstacle(
-            "auth-url names a host that no Ingress passes on unchanged to one Service; write the Service's name in it, \
-             as in http://proxy.auth.svc.cluster.local:4180/oauth2/auth"
-                .to_owned(),
-        ));
+    let Some(rule) = serving_rule(class, host, path).filter(is_trusted) else {
+        return Err(Obstacle(format!(
+            "auth-url names a host, and it is unclear which Ingress serves its path; copy any restrictions of that one to this \
+             Ingress, and then {ADVICE}"
+        )));
+    };
+    let Some(target) = only_service(source, rule, auth.options.tls) else {
+        let Key { namespace, name, .. } = rule.key;
+        return Err(Obstacle(format!(
+            "auth-url leads to Ingress {namespace}/{name}, whose own restrictions and settings a policy would skip; \
+             copy those that you need to this Ingress, and then {ADVICE}"
+        )));
     };
     let mut resolved = auth.clone();
     (resolved.target, resolved.options.local, resolved.options.tls) = (Some(target.clone()), None, false);

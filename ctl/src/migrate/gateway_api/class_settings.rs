@@ -43,6 +43,8 @@ pub struct ClassSettings {
     pub tls_options: Map<String, Value>,
     /// Whether the class replaces ingress-nginx.
     pub replaces_nginx: bool,
+    /// Whether its Ingresses see only the client's address in `X-Forwarded-For`.
+    hides_chain: bool,
     /// Whether a client over `limit-connections` gets another status than 503.
     pub has_concurrency_status: bool,
     /// How all hosts differ.
@@ -76,7 +78,23 @@ impl ClassSettings {
             settings.policy.insert("refuseTrace".to_owned(), json!(true));
         }
         settings.policy.extend(request_headers(&gateway.parameters)?.map(|it| ("requestHeaders".to_owned(), it)));
+        settings.check_chain(&settings.policy)?;
         Ok(settings)
+    }
+
+    /// Fails if a policy reads `X-Forwarded-For` before it is shortened. A client can choose its first entries.
+    pub fn check_chain(&self, policy: &PolicySpec) -> Result<(), Obstacle> {
+        let hash_key = policy.get("backend").map(|it| &it["loadBalancing"]["hashKey"]["name"]);
+        let is_read = || {
+            hash_key.is_some_and(|name| name == diff::CLIENT_ONLY.0)
+                || json!(policy).to_string().to_ascii_lowercase().contains("x_forwarded_for")
+        };
+        if self.hides_chain && is_read() {
+            let problem = "on a route, a variable for X-Forwarded-For also has the addresses that the client has sent; \
+                           use $remote_addr in its place";
+            return Err(Obstacle(problem.to_owned()));
+        }
+        Ok(())
     }
 
     /// Adds the parameters that only the ConfigMap has.
@@ -127,7 +145,8 @@ impl ClassSettings {
             ports: _,
         } = traffic;
         self.has_concurrency_status = concurrency_limit_status.is_some();
-        let Forwarding { client_header, address_only, hide_chain: _ } = forwarding.clone().unwrap_or_default();
+        let Forwarding { client_header, address_only, hide_chain } = forwarding.clone().unwrap_or_default();
+        self.hides_chain = hide_chain;
         unsupported_if(client_header.is_some(), "forwarded-for-header")?;
         unsupported_if(address_only, "a proxy that is trusted only with the client's address")?;
         self.policy.extend((*head_size > 0).then(|| ("maxHeadSize".to_owned(), policy::size(*head_size as u64))));

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use meshgate_api::manifests::Offline;
 use serde_json::Value;
 
+use super::earlier::lost_host;
 use super::layout::yaml;
 use crate::failure::Failure;
 use crate::migrate::inputs::Inputs;
@@ -51,12 +52,13 @@ pub fn outdated(folder: &Path, written: &[PathBuf]) -> BTreeSet<PathBuf> {
     paths.filter(|path| !written.contains(path) && path.is_file() && has_header(path)).collect()
 }
 
-/// An object of an earlier run that `manifests` lack. Its Ingress may be gone, so that it alone serves a host.
+/// An object of an earlier run, or one of its hosts, that `manifests` lack. Its Ingress may be gone, so that it alone serves a host.
 fn first_lost(path: &Path, manifests: &[Value]) -> Result<Option<String>, Failure> {
     let identity = |manifest: &Value| format!("{} {}", text(&manifest["kind"]), name(manifest));
     let (_, earlier) = Offline::read_with_manifests(&[path.to_owned()]).map_err(Failure::Local)?;
     let now = BTreeSet::from_iter(manifests.iter().map(identity));
-    Ok(earlier.iter().map(identity).find(|object| !now.contains(object)))
+    let lost_host = |object| Some(format!("{} for {}", identity(object), lost_host(object, manifests.iter())?));
+    Ok(earlier.iter().map(identity).find(|object| !now.contains(object)).or_else(|| earlier.iter().find_map(lost_host)))
 }
 
 fn has_header(path: &Path) -> bool {

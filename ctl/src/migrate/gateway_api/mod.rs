@@ -7,6 +7,7 @@ mod auth_service;
 mod class_settings;
 mod compare;
 mod drafts;
+mod earlier;
 mod files;
 mod filters;
 mod gateway;
@@ -122,7 +123,10 @@ fn convert(source: &Source<'_>, home: &str, only: Option<&str>) -> Conversion {
     let mut plan = Plan::new(source, home);
     loop {
         let output = plan.objects();
-        let mut rejected = verify::rejected(&plan, &output);
+        let mut rejected = earlier::clashes(source.inventory, &output);
+        if rejected.is_empty() {
+            rejected = verify::rejected(&plan, &output);
+        }
         if rejected.is_empty() {
             let comparison = compare::compare(&plan, &output);
             if comparison.opened.is_empty() {

@@ -112,9 +112,13 @@ fn advice(plan: &Plan<'_>, manifests: &[Value]) -> Vec<Step> {
         }
     }
     for policy in plan.source.inventory.all("AuthorizationPolicy") {
-        let mut sources = items(&policy["spec"]["rules"]).iter().flat_map(|rule| items(&rule["sources"]));
-        if sources.any(|source| source["type"] == "Gateway") {
-            let subject = format!("AuthorizationPolicy {}/{}", namespace(policy), name(policy));
+        let sources = || items(&policy["spec"]["rules"]).iter().flat_map(|rule| items(&rule["sources"]));
+        let subject = format!("AuthorizationPolicy {}/{}", namespace(policy), name(policy));
+        let is_converted = |class: &Value| plan.classes.iter().any(|it| class == it.name);
+        if sources().any(|source| is_converted(&source["ingressClass"]["name"])) {
+            let message = "names the IngressClass as a source; add the new Gateway beside it before you move a host";
+            steps.push(Step::new(Severity::Warning, subject, message));
+        } else if sources().any(|source| source["type"] == "Gateway") {
             steps.push(Step::new(
                 Severity::Note,
                 subject,

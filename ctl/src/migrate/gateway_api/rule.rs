@@ -161,6 +161,7 @@ impl RuleConverter<'_> {
             action.policy.extend(cookie.map(|cookie| ("sessionCookie".to_owned(), cookie)));
             action.policy.extend(behavior.request_buffering.map(|is_on| ("requestBuffering".to_owned(), json!(is_on))));
         }
+        self.class.check_chain(&action.policy)?;
         for binding in &compiled.route.policies {
             self.check_settings(&binding.policy.name, &action.policy)?;
             policy::check_limits_per_route(self.source, &self.name.namespace, &binding.policy.name, self.caveats);

@@ -434,8 +434,8 @@ fn an_auth_url_with_a_host_becomes_the_service_behind_it() {
         let auth = &find(&report, "RoutePolicy", "a")["spec"]["externalAuth"];
         assert_eq!([&auth["backendRef"]["name"], &auth["path"]], ["proxy", "/oauth2/auth"]);
 
-        let (report, name) = place(url, &[("rewrite-target", "/other")]);
-        assert!(reason(&report, name).contains("write the Service's name"), "{report:#}");
+        let (report, name) = place(url, &[("allowlist-source-range", "10.0.0.0/8")]);
+        assert!(reason(&report, name).contains("Ingress shop/proxy, whose own restrictions"), "{report:#}");
     }
 }
 
@@ -622,6 +622,30 @@ fn a_later_run_takes_nothing_from_a_host_that_has_moved() {
     let run = place.convert("-f all.json --write out");
     assert!(run.code == 2 && run.stderr.contains("which this run does not generate"), "{}", run.stderr);
     assert_eq!(place.read("out/shop.yaml"), written);
+}
+
+#[test]
+fn a_later_run_does_not_clash_with_the_objects_of_an_earlier_one() {
+    let first = Place::with([with_hosts(&[("a.test", "/"), ("b.test", "/")])]);
+    let earlier = list(&first.conversion("-f all.json --write out")["manifests"]).to_vec();
+    let later = |paths: &[(&str, &str)]| {
+        Place::with(earlier.iter().cloned().chain([with_hosts(paths)])).conversion("-f all.json")
+    };
+    assert_eq!(later(&[("a.test", "/"), ("b.test", "/")])["summary"]["converted"], 2);
+    assert!(reason(&later(&[("a.test", "/"), ("b.test", "/b")]), "a.test").contains("would take precedence"));
+    assert!(reason(&later(&[("b.test", "/")]), "b.test").contains("would stop serving a.test"));
+
+    first.write("all.json", &Place::with([with_hosts(&[("b.test", "/")])]).read("all.json"));
+    let run = first.convert("-f all.json --write out");
+    assert!(run.code == 2 && run.stderr.contains("for a.test, which this run does not generate"), "{}", run.stderr);
+}
+
+#[test]
+fn a_header_never_gets_the_part_of_a_chain_that_the_class_hides() {
+    let snippet = ("configuration-snippet", "proxy_set_header X-Client $http_x_forwarded_for;");
+    let mut objects = installation("", [service("shop/web"), ingress("shop/a", &[snippet])]);
+    objects[2]["data"] = json!({"use-forwarded-headers": "true", "allow-snippet-annotations": "true"});
+    assert!(reason(&Place::new(&objects).conversion("-f all.json"), "shop-a.example").contains("use $remote_addr"));
 }
 
 #[test]

@@ -18,7 +18,7 @@ use super::check::quote;
 const PROTECTING: &str = "auth jwt oidc apikey security whitelist allowlist blacklist denylist blocklist sourcerange \
     inboundcidr iprestriction ipfilter accesscontrol allowed rbac waf modsec appprotect shield botdetection ratelimit \
     limitrps limitreq limitconn inflightreq clientvalidation clientca verifyclient mtls csrf snippet extproc wasm \
-    termination forcessl skipperfilter plugin chain";
+    termination forcessl skipperfilter plugin chain requestbuffer connectionlimit minversion earlyrequestheaders";
 
 /// Names that stand for access control, but are too short to search for within others.
 const PROTECTING_NAMES: [&str; 6] = ["acl", "iap", "opa", "policy", "policies", "verify"];
@@ -118,16 +118,21 @@ impl ForeignObject {
         let (metadata, spec) = (&value["metadata"], &value["spec"]);
         let namespace = text(&metadata["namespace"]).unwrap_or_else(|| "default".to_owned());
         let mut targets = targets(spec, &namespace);
-        if targets.is_empty() && (group == "security.istio.io" || kind == "WasmPlugin") {
+        if targets.is_empty() && (group == "security.istio.io" || matches!(kind, "WasmPlugin" | "EnvoyFilter")) {
             let namespace = Some(namespace.clone()).filter(|namespace| namespace != ISTIO_ROOT);
-            targets.push(Target::Workloads { namespace, labels: labels(&spec["selector"]["matchLabels"]) });
+            let selector = spec.pointer("/workloadSelector/labels").unwrap_or(&spec["selector"]["matchLabels"]);
+            targets.push(Target::Workloads { namespace, labels: labels(selector) });
         }
-        if kind == "KongClusterPlugin" && metadata["labels"]["global"] == "true" {
+        let is_default = kind == "TLSOption" && metadata["name"] == "default";
+        if is_default || kind == "KongClusterPlugin" && metadata["labels"]["global"] == "true" {
             targets.push(Target::Everything);
         }
         let is_attached = ATTACHED_KINDS.contains(&kind);
         let protects = match value["plugin"].as_str() {
             Some(plugin) => is_protecting(plugin) && value["disabled"] != true,
+            None if kind == "PeerAuthentication" => spec.to_string().contains("STRICT"),
+            // These name Envoy's filters in their values.
+            None if matches!(kind, "EnvoyFilter" | "EnvoyPatchPolicy") => is_protecting(&spec.to_string()),
             None => (!is_attached && is_protecting(kind)) || has_protecting_key(spec, if is_attached { 1 } else { 3 }),
         };
         let advice = replacements::advice(group, kind, spec);

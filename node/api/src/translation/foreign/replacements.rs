@@ -14,7 +14,7 @@ const MAX_NAMED: usize = 16;
 /// The most characters of a setting's name. Unknown names are the user's text.
 const MAX_NAME: usize = 80;
 
-/// Sentences that name the replacements for the settings of an object. Returns `None` if its kind is not known.
+/// Sentences that name the replacements for the settings of an object. Returns `None` if it has none, or an unknown kind.
 pub(super) fn advice(group: &str, kind: &str, spec: &Value) -> Option<String> {
     let (.., settings) = KINDS.iter().find(|(vendor, known, _)| group.contains(vendor) && *known == kind)?;
     if let [(ANY_SETTING, replacement)] = settings {
@@ -38,7 +38,7 @@ pub(super) fn advice(group: &str, kind: &str, spec: &Value) -> Option<String> {
     };
     // The settings without an equivalent come last.
     let sentences = Vec::from_iter(found.into_iter().rev().map(sentence));
-    Some(if sentences.is_empty() { "It has no settings".to_owned() } else { sentences.join(". ") })
+    (!sentences.is_empty()).then(|| sentences.join(". "))
 }
 
 /// The names of settings, by their replacement.
@@ -79,8 +79,8 @@ mod tests {
         });
         assert_eq!(
             advice("gateway.envoyproxy.io", "ClientTrafficPolicy", &spec).unwrap(),
-            "For clientIPDetection.xForwardedFor.numTrustedHops, use GatewayParameters trustedHops. There is no \
-             equivalent for tcpKeepalive, timeout.new\\nfield, timeout.tcp"
+            "For clientIPDetection.xForwardedFor.numTrustedHops, use GatewayParameters trustedHops with trustedProxies. \
+             There is no equivalent for tcpKeepalive, timeout.new\\nfield, timeout.tcp"
         );
         assert_eq!(advice("example.com", "ClientTrafficPolicy", &spec), None);
     }

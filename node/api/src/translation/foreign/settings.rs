@@ -70,7 +70,7 @@ const SECURITY_POLICY: Settings = &[
 ];
 
 const CLIENT_TRAFFIC_POLICY: Settings = &[
-    ("clientIPDetection.xForwardedFor.numTrustedHops", "GatewayParameters trustedHops"),
+    ("clientIPDetection.xForwardedFor.numTrustedHops", "GatewayParameters trustedHops with trustedProxies"),
     ("clientIPDetection.xForwardedFor.trustedCIDRs", "GatewayParameters trustedProxies"),
     ("enableProxyProtocol proxyProtocol", "GatewayParameters proxyProtocol"),
     ("http3", "http3 in the peers' configuration"),
@@ -132,7 +132,9 @@ const HTTP_ROUTE_FILTER: Settings =
     &[("urlRewrite.path", "RoutePolicy rewrite"), ("directResponse", "RoutePolicy directResponse")];
 
 const MIDDLEWARE: Settings = &[
-    ("ipAllowList ipWhiteList", "RoutePolicy addresses"),
+    ("ipAllowList.sourceRange ipWhiteList.sourceRange", "RoutePolicy addresses"),
+    ("ipAllowList.ipStrategy.depth ipWhiteList.ipStrategy.depth", "GatewayParameters trustedHops with trustedProxies"),
+    ("ipAllowList.ipStrategy.excludedIPs ipWhiteList.ipStrategy.excludedIPs", "GatewayParameters trustedProxies"),
     ("basicAuth", "RoutePolicy basicAuth"),
     ("forwardAuth", "RoutePolicy externalAuth"),
     ("rateLimit", "RoutePolicy rateLimits"),
@@ -184,7 +186,7 @@ const TRAEFIK_SERVICE: Settings = &[
 ];
 
 const AUTHORIZATION_POLICY: Settings = &[
-    ("action", "AuthorizationPolicy action"),
+    ("action", "AuthorizationPolicy action, which has no CUSTOM"),
     ("provider", "RoutePolicy externalAuth"),
     (
         "rules.from.source.principals rules.from.source.namespaces rules.from.source.serviceAccounts",
@@ -196,9 +198,10 @@ const AUTHORIZATION_POLICY: Settings = &[
     ),
     (
         "rules.from.source.ipBlocks rules.from.source.notIpBlocks rules.from.source.remoteIpBlocks \
-         rules.from.source.notRemoteIpBlocks rules.to.operation.ports rules.to.operation.notPorts",
-        "AuthorizationPolicy rules[].networkAttributes",
+         rules.from.source.notRemoteIpBlocks",
+        "AuthorizationPolicy rules[].networkAttributes on a Gateway, or a NetworkPolicy for pods",
     ),
+    ("rules.to.operation.ports rules.to.operation.notPorts", "AuthorizationPolicy rules[].networkAttributes"),
     (
         "rules.to.operation.hosts rules.to.operation.notHosts rules.to.operation.methods rules.to.operation.notMethods \
          rules.to.operation.paths rules.to.operation.notPaths",
@@ -209,7 +212,10 @@ const AUTHORIZATION_POLICY: Settings = &[
 ];
 
 const REQUEST_AUTHENTICATION: Settings = &[
-    ("jwtRules.issuer jwtRules.audiences jwtRules.jwksUri jwtRules.jwks", "RoutePolicy jwt.providers"),
+    (
+        "jwtRules.issuer jwtRules.audiences jwtRules.jwksUri jwtRules.jwks",
+        "RoutePolicy jwt.providers, with jwt.optional to admit requests without a token",
+    ),
     ("jwtRules.fromHeaders jwtRules.fromParams jwtRules.fromCookies", "RoutePolicy jwt.from"),
     ("jwtRules.forwardOriginalToken", "RoutePolicy jwt.forwardToken"),
     ("jwtRules.outputClaimToHeaders", "RoutePolicy jwt.claimsToHeaders"),
