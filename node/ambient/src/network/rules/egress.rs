@@ -10,7 +10,7 @@ use super::outgoing::OUTGOING;
 use super::{CAPTURE, Chain, HOST, Ruleset, icmp};
 use crate::netlink::LO;
 use crate::netlink::expression::{End, Rule};
-use crate::network::marks::CAPTURED;
+use crate::network::marks::{CAPTURED, PLAIN};
 use crate::network::queue::{DNS_RESPONSE, GROUPS};
 
 const OWN_EGRESS: &CStr = c"own_egress";
@@ -66,6 +66,12 @@ impl Ruleset<'_> {
 fn on_port(end: End, server: SocketAddr) -> [Rule; 2] {
     let at_address = Rule::new().address(end, (server.ip(), HOST));
     [at_address.clone().tcp(), at_address.udp()].map(|rule| rule.port_in(end, &(server.port()..=server.port())))
+}
+
+/// Spares the segments of a connection that the peer has allowed the rest of a chain, which would accept them too.
+pub(super) fn accept_allowed(set: &Ruleset<'_>) -> Option<Rule> {
+    let applies = set.settings.egress.is_some() && set.is_strict();
+    applies.then(|| Rule::new().ct_mark(PLAIN).mark(0).tcp_not_syn_or_reset().accept())
 }
 
 /// Drops what the peer cannot check, while a policy is enforced.

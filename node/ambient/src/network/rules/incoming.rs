@@ -16,6 +16,7 @@ pub(super) fn chains(set: &Ruleset<'_>) -> Vec<Chain> {
         tcp::discard_verdicts(),
         udp::discard_verdicts(set),
         egress::copy_arriving(set),
+        Vec::from_iter(egress::accept_allowed(set)),
         guests::deliver(set),
         udp::deliver(),
     ]
@@ -36,7 +37,8 @@ pub(super) fn chains(set: &Ruleset<'_>) -> Vec<Chain> {
 }
 
 fn input(set: &Ruleset<'_>) -> Vec<Rule> {
-    let mut rules = vec![Rule::new().arrives_on_loopback().accept(), Rule::new().mark(ENTER).accept()];
+    let mut rules = Vec::from_iter(egress::accept_allowed(set));
+    rules.extend([Rule::new().arrives_on_loopback().accept(), Rule::new().mark(ENTER).accept()]);
     rules.extend(set.off_pod_network(End::Source).map(Rule::accept));
     if set.is_strict() {
         rules.extend(strict_input(set));

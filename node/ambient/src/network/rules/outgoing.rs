@@ -32,7 +32,8 @@ pub(super) fn chains(set: &Ruleset<'_>) -> Vec<Chain> {
 
 /// Marks the peer's connections, diverts the replies to them, and picks the packets that may be captured.
 fn output(set: &Ruleset<'_>) -> Vec<Rule> {
-    let mut rules = Vec::from_iter(tcp::extend_timeouts(set, Rule::new()));
+    let mut rules = Vec::from_iter(egress::accept_allowed(set));
+    rules.extend(tcp::extend_timeouts(set, Rule::new()));
     rules.extend(udp::watch_peer(set));
     rules.extend(egress::copy_relayed(set));
     rules.extend([
@@ -81,8 +82,8 @@ fn exempt(set: &Ruleset<'_>) -> Vec<Rule> {
 
 /// Sees where a packet really leaves, so that a missing route drops it.
 fn guard(set: &Ruleset<'_>) -> Vec<Rule> {
-    let mut rules =
-        vec![Rule::new().leaves_by_loopback().accept(), Rule::new().mark(DIVERT).ct_mark(INBOUND).drop_packet()];
+    let mut rules = Vec::from_iter(egress::accept_allowed(set));
+    rules.extend([Rule::new().leaves_by_loopback().accept(), Rule::new().mark(DIVERT).ct_mark(INBOUND).drop_packet()]);
     rules.extend(tcp::hold_syn(set));
     rules.extend(egress::guard(set));
     if set.is_strict() {
