@@ -107,7 +107,8 @@ async fn cluster_checks(cluster: Option<&Cluster>, peer: Option<&Peer>) -> Vec<C
     checks.push(permissions);
     checks.extend(placement);
     checks.extend(addresses);
-    checks.extend([pod_network, foreign]);
+    checks.push(pod_network);
+    checks.extend(foreign);
     checks.push(issuer::check(cluster).await);
     checks
 }

@@ -78,11 +78,10 @@ fn own_kinds(check: Check, all: &[Value]) -> Check {
     let is_left_out = |kind: ObjectKind| kind == ObjectKind::EgressPolicy && find(all, kind).is_none();
     let kinds = ObjectKind::ALL.iter().copied().filter(|kind| kind.group() == OWN_GROUP);
     let (left_out, needed): (Vec<_>, Vec<_>) = kinds.partition(|&kind| is_left_out(kind));
-    let defects = |kinds: Vec<ObjectKind>| Vec::from_iter(kinds.into_iter().filter_map(|kind| defect(all, kind)));
-    check
-        .passes("meshgate's CRDs are established")
-        .problem(Status::Failed, "meshgate's CRDs are missing or unusable", defects(needed), APPLY)
-        .problem(Status::Warning, "EgressPolicies cannot be created", defects(left_out), APPLY)
+    let defects = needed.into_iter().filter_map(|kind| defect(all, kind)).collect();
+    let exception = if left_out.is_empty() { "" } else { ", except the optional one for EgressPolicies" };
+    let check = check.passes(format!("meshgate's CRDs are established{exception}"));
+    check.problem(Status::Failed, "meshgate's CRDs are missing or unusable", defects, APPLY)
 }
 
 fn gateway_api(check: Check, all: &[Value]) -> Check {

@@ -14,24 +14,26 @@ use crate::kubectl::Error;
 const GROUPS: &str = ".envoyproxy.io .istio.io .traefik. .konghq.com .kgateway.dev .kuadrant.io .gateway.nginx.org \
     .networking.gke.io .cloud.google.com .apisix.apache.org";
 
-pub(super) async fn check(cluster: &Cluster) -> Check {
+/// Returns `None` if there is nothing to report. Only known policies are found, so "ok" would promise too much.
+pub(super) async fn check(cluster: &Cluster) -> Option<Check> {
     let check = Check::new(report::FOREIGN_POLICIES);
     let manifests = match read(cluster).await {
         Ok(manifests) => manifests,
-        Err(error) => return check.unreadable(error),
+        Err(error) => return Some(check.unreadable(error)),
     };
     let details = unprotected_routes(manifests).into_iter().filter_map(|finding| {
         let route = finding.object?;
         let route = kinds::reference(route.kind.name(), &route.namespace, &route.name);
         Some(format!("{}: {}", format!("{route} {}", finding.field).trim_end(), finding.message))
     });
-    check.passes("no route relies on a known policy or annotation of another gateway").problem(
+    let check = check.problem(
         Status::Warning,
         "routes have policies or annotations of another gateway, which meshgate does not enforce (MG0030)",
         details.collect(),
         "Replace each one as its line says, and then delete it. A policy of Istio for pods stays in force as long as \
          Istio runs there.",
-    )
+    );
+    (check.status != Status::Ok).then_some(check)
 }
 
 /// The routes, what they pass through, and the objects of other gateways.

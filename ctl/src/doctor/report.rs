@@ -51,19 +51,8 @@ pub(super) const SOCKET_BUFFERS: Topic = Topic("socket-buffers", "Nodes", "socke
 pub(super) const KERNEL: Topic = Topic("kernel", "Nodes", "the kernel");
 pub(super) const CNI_PLUGIN: Topic = Topic("cni-plugin", "Nodes", "the CNI plugin");
 
-pub(super) const NEED_CLUSTER: &[Topic] = &[
-    GATEWAY_CRDS,
-    OWN_CRDS,
-    PERMISSIONS,
-    WORKLOADS,
-    NODES,
-    CLASSES,
-    ADDRESSES,
-    LOAD_BALANCERS,
-    POD_NETWORK,
-    FOREIGN_POLICIES,
-    ISSUER,
-];
+pub(super) const NEED_CLUSTER: &[Topic] =
+    &[GATEWAY_CRDS, OWN_CRDS, PERMISSIONS, WORKLOADS, NODES, CLASSES, ADDRESSES, LOAD_BALANCERS, POD_NETWORK, ISSUER];
 pub(super) const NEED_PEER: &[Topic] = &[
     PEERS,
     LEADER,

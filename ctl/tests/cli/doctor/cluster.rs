@@ -124,7 +124,7 @@ fn crds_that_are_missing_old_or_not_established() {
 }
 
 #[test]
-fn a_cluster_without_the_crd_or_the_permissions_for_egress_policies_only_gets_a_warning() {
+fn a_cluster_without_the_crd_or_the_permissions_for_egress_policies_does_not_fail() {
     let site = Site::new();
     site.doctor();
     let answer = |mut review: Value| {
@@ -136,7 +136,8 @@ fn a_cluster_without_the_crd_or_the_permissions_for_egress_policies_only_gets_a_
 
     let mut site = Site::new();
     site.list("customresourcedefinitions").retain(|crd| crd["metadata"]["name"] != "egresspolicies.meshgate.dev");
-    assert_eq!(site.doctor().problems(), ["meshgate-crds warning"]);
+    assert_eq!(site.doctor().problems(), [""; 0]);
+    assert!(site.run("doctor").stdout.contains("except the optional one for EgressPolicies"));
     assert!(!reviews(&site).iter().any(|review| asked(review)[4] == "egresspolicies"));
 }
 

@@ -11,8 +11,8 @@ fn a_healthy_installation_has_one_line_for_each_check() {
     let run = Site::new().run("doctor");
     assert_eq!(run.code, 0, "{}", run.stdout);
     assert!(run.stdout.starts_with("Cluster\n  ok       the API server responds\n"), "{}", run.stdout);
-    assert!(run.stdout.ends_with("\n26 ok, 0 warnings, 0 failed, 0 skipped\n"), "{}", run.stdout);
-    assert_eq!(run.stdout.lines().count(), 26 + 5 * 2 + 1, "{}", run.stdout);
+    assert!(run.stdout.ends_with("\n25 ok, 0 warnings, 0 failed, 0 skipped\n"), "{}", run.stdout);
+    assert_eq!(run.stdout.lines().count(), 25 + 5 * 2 + 1, "{}", run.stdout);
 }
 
 #[test]

@@ -329,8 +329,8 @@ impl From<Run> for Report {
         let is_complete = checks.iter().all(|check| check["could_not_run"] == false);
         let code = if has_failed { 1 } else { 3 * i32::from(!is_complete) };
         assert_eq!((run.code, &report["ok"]), (code, &json!(code == 0)));
-        let others = checks.iter().filter(|check| check["id"] != "routes");
-        assert_eq!(others.count(), 25, "every check that needs no recent peer is always listed");
+        let others = checks.iter().filter(|check| check["id"] != "routes" && check["id"] != "foreign-policies");
+        assert_eq!(others.count(), 24, "every check that needs no recent peer is always listed");
         for check in checks.iter().filter(|check| check["status"] == "failed" || check["status"] == "warning") {
             assert_ne!(check["advice"], json!([]), "{check}");
         }
