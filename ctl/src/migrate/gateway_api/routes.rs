@@ -138,7 +138,7 @@ impl<'a> RouteWriter<'a> {
     fn has_only_defaults(&self, ingress: &ObjectRef, spec: &PolicySpec) -> bool {
         let mut annotations = entries(&self.source.manifest(ingress)["metadata"]["annotations"]);
         spec.keys().all(|field| field == "maxBodySize" || field == "timeouts")
-            && !annotations.any(|(key, _)| key.ends_with("body-size") || key.ends_with("timeout"))
+            && !annotations.any(|(key, _)| ["body-size", "timeout", "snippet"].iter().any(|end| key.ends_with(end)))
     }
 
     /// external-dns must not move the names of other hosts, which may stay Ingresses.
