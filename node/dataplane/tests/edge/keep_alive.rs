@@ -1,5 +1,6 @@
 //! How long a connection to a pod is reused: the pod's `Keep-Alive` hint, and the configured idle time.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use meshgate_core::snapshot::AppProtocol;
@@ -8,18 +9,26 @@ use crate::client::Client;
 use crate::mesh::Options;
 use crate::scripted::{Path, Script, response, scripted};
 
-/// Whether two requests with a pause between them use one connection to the pod.
+/// Whether requests with a pause between them ever use one connection to the pod twice.
+///
+/// The receiving node has three pools: one for each of its two workers, and one for the tunnel's shared connection,
+/// which carries streams while a path is new or in doubt. Of four requests, two therefore use one pool.
 async fn is_reused(tunnel: bool, script: Script, idle_seconds: u64, pause: Duration) -> bool {
     let (pod, _) = scripted(script).await;
     let options = Options { upstream_idle: Duration::from_secs(idle_seconds), ..Options::default() };
     let path = Path::start(tunnel, options, (&[pod.address], AppProtocol::Http1), |_| {}).await;
     let mut client = Client::h1(path.address).await;
-    let first = client.get("http://s/").await;
-    tokio::time::sleep(pause).await;
-    let second = client.get("http://s/").await;
-    assert_eq!((first.status.as_u16(), second.status.as_u16(), second.header("keep-alive")), (200, 200, ""));
+    let pools = if tunnel { 3 } else { 1 };
+    let mut connections = HashSet::from([client.get("http://s/").await.body]);
+    let mut is_reused = false;
+    while !is_reused && connections.len() <= pools {
+        tokio::time::sleep(pause).await;
+        let response = client.get("http://s/").await;
+        assert_eq!((response.status.as_u16(), response.header("keep-alive")), (200, ""));
+        is_reused = !connections.insert(response.body);
+    }
     path.stop().await;
-    first.body == second.body
+    is_reused
 }
 
 #[tokio::test]
