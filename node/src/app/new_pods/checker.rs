@@ -14,8 +14,10 @@ use tracing::debug;
 
 use super::client::{CALL_TIMEOUT, Client};
 
-/// The pause after a check, so that a scan of a network does not load the leader.
-const CHECK_PAUSE: Duration = Duration::from_millis(20);
+/// The mean time between two checks, so that a scan of a network does not load the leader.
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+/// How many checks may follow each other without a pause, after a quiet time.
+const CHECK_BURST: u32 = 100;
 /// The pause after other gateways were asked.
 const LEADERLESS_PAUSE: Duration = Duration::from_millis(250);
 /// The most gateways that are asked at once in place of the leader.
@@ -23,6 +25,8 @@ const MAX_ASKED_PEERS: usize = 32;
 
 pub(super) async fn run(client: &Client) {
     let unknown = &client.proxy.unknown_addresses;
+    // When the checks so far would have ended, at one in each interval.
+    let mut paced_until = Instant::now();
     loop {
         unknown.check_wanted().await;
         let began = Instant::now();
@@ -31,7 +35,11 @@ pub(super) async fn run(client: &Client) {
                 let has_head = timeout(CALL_TIMEOUT, client.reach(current.head())).await.is_ok();
                 unknown
                     .checked(began, if has_head && is_complete { TableCheck::Current } else { TableCheck::Incomplete });
-                sleep(CHECK_PAUSE).await;
+                paced_until = paced_until.max(began) + CHECK_INTERVAL;
+                let ahead = paced_until.saturating_duration_since(Instant::now());
+                if let Some(pause) = ahead.checked_sub(CHECK_INTERVAL * CHECK_BURST) {
+                    sleep(pause).await;
+                }
             }
             Err(error) => {
                 debug!("cannot ask the leader whether the table is current: {error}");
