@@ -11,6 +11,8 @@ from inpod.node import Node
 
 FAMILIES = (4, 6)
 PORTS: dict[Protocol, int] = {"http": server.HTTP, "tcp": server.TCP, "udp": server.UDP}
+# Where the peer listens inside an enrolled pod.
+CAPTURE_PORT = 15001
 SERIALS = itertools.count(1)
 
 
@@ -19,6 +21,7 @@ class Pod:
         self.key, self.node, self.addresses = key, node, addresses
         self.namespace, self.name = key.split("/")
         self.labels = {"app": self.name}
+        self.capabilities = {"drop": ["ALL"]}
         serial = next(SERIALS)
         self.veth, self.mac = f"veth{serial}", f"02:00:00:00:{serial >> 8:02x}:{serial & 255:02x}"
         self.netns = Netns(node.pod_folder / f"{self.namespace}-{self.name}-{serial}")

@@ -1,10 +1,12 @@
 """What meshctl shows of EgressPolicies, and the policies that it makes of observed traffic."""
 
 import json
+import socket
 
 from inpod import meshctl, outside
 from inpod.check import Run, check
 from inpod.egress import POLICY, PORTS, VERDICTS, dials, other_ports, scene, targets
+from inpod.pod import CAPTURE_PORT
 
 SUGGEST = "policy suggest -n vault --egress -o json"
 HOSTS = ["api.payments.example", "www.public.example"]
@@ -75,3 +77,12 @@ def egress_wait(run: Run) -> None:
             early = meshctl.call(run, f"wait egresspolicy/vault/{POLICY} --timeout 1s")
         run.must("it waits for a pod that the helper has not reported", early.returncode != 0, early.stdout + early.stderr)
         run.cluster.wait_for_rules()
+
+        blocked = made.add_pod()
+        with blocked.netns.open(socket.AF_INET, socket.SOCK_STREAM) as in_the_way:
+            in_the_way.bind(("", CAPTURE_PORT))
+            in_the_way.listen()
+            run.cluster.apply()
+            early = meshctl.call(run, f"wait egresspolicy/vault/{POLICY} --timeout 2s")
+        output = early.stdout + early.stderr
+        run.must("it waits for a pod whose capture fails, and says why", early.returncode != 0 and f"uses port {CAPTURE_PORT}" in output, output)

@@ -12,9 +12,8 @@ import transcript
 from inpod import client
 from inpod.check import Call, Run, check, direct
 from inpod.objects import LABEL
-from inpod.pod import Pod
+from inpod.pod import CAPTURE_PORT, Pod
 
-CAPTURE_PORT = 15001
 FALLBACKS = "meshgate_ambient_fallbacks_total"
 # Peers open and close a few descriptors of their own, such as tunnels and pooled connections.
 PEER_DESCRIPTOR_SLACK = 8

@@ -12,12 +12,11 @@ from inpod.check import Run, check, direct, in_parallel, machine
 from inpod.checks.datagrams import bound, echo, must_arrive, new_job, pair, read, send_burst, udp
 from inpod.checks.handshakes import pod_without_queue
 from inpod.objects import network_policy
-from inpod.pod import FAMILIES, Pod
+from inpod.pod import CAPTURE_PORT, FAMILIES, Pod
 from inpod.threads import stopped_threads
 
-# What the CNI plugin sends to a pod's listener, and that listener's port.
+# What the CNI plugin sends to a pod's listener.
 FLUSH_QUERY = b"meshgate: flushed?"
-LISTENER_PORT = 15001
 ETH_P_ALL = 3
 
 
@@ -35,7 +34,7 @@ def has_echo(capture: socket.socket) -> bool:
     """Whether the packets that wait in a packet socket include the peer's echo of the plugin's query."""
     while select.select([capture], [], [], 0)[0]:
         datagram = capture.recv(65536)[-len(FLUSH_QUERY) - 8 :]
-        if datagram[8:] == FLUSH_QUERY and int.from_bytes(datagram[:2], "big") == LISTENER_PORT:
+        if datagram[8:] == FLUSH_QUERY and int.from_bytes(datagram[:2], "big") == CAPTURE_PORT:
             return True
     return False
 

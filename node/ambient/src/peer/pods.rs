@@ -189,9 +189,14 @@ impl CapturedPods {
         self.0.view.load().lacks_queues
     }
 
+    /// Whether the helper has reported rules that enforce a pod's EgressPolicies.
+    pub fn enforces_egress(&self, pod: &Key) -> bool {
+        self.0.view.load().applied_egress.get(pod) == Some(&EgressMode::Enforce)
+    }
+
     /// The table's EgressPolicies that select an enrolled pod of `node`, unless the helper has reported rules with them.
     pub fn unapplied_egress_policies(&self, table: &Table, node: &str) -> Vec<HeldResource> {
-        if !self.0.enabled {
+        if !self.0.enabled || !table.has_egress_policies() {
             return Vec::new();
         }
         let mut policies = BTreeMap::new();
@@ -201,12 +206,14 @@ impl CapturedPods {
             if wanted.is_some_and(|wanted| view.applied_egress.get(key).is_none_or(|applied| *applied < wanted)) {
                 let anywhere = OutsideDestination::on_port(Transport::Tcp, 0);
                 let selecting = table.explain_egress(&key.namespace, &pod.labels, &anywhere).policies;
-                policies.extend(selecting.into_iter().map(|policy| (policy, &key.name)));
+                policies.extend(selecting.into_iter().map(|policy| (policy, key)));
             }
         }
-        let held = |(key, pod): (&Key, _)| HeldResource {
-            key: key.clone(),
-            reason: format!("the helper has not applied it to pod {pod} yet"),
+        let held = |(key, pod): (&Key, &Key)| {
+            let problem = view.status.iter().find(|it| it.pod == *pod).and_then(|it| it.problem.as_ref());
+            let cause = problem.map(|problem| format!(": {problem}")).unwrap_or_default();
+            let reason = format!("the helper has not applied it to pod {} yet{cause}", pod.name);
+            HeldResource { key: key.clone(), reason }
         };
         policies.into_iter().map(held).collect()
     }

@@ -11,7 +11,7 @@ use super::Table;
 use super::ambient::api_server;
 use super::capture_plan::DNS_PORT;
 use super::shared::SharedMap;
-use crate::resource::EgressPolicy;
+use crate::resource::{EgressPolicy, EgressRule};
 use crate::snapshot::{Key, Labels, Transport};
 
 /// The policies of one namespace.
@@ -136,6 +136,11 @@ impl PodEgress<'_> {
         self.mode
     }
 
+    /// The rules of all policies.
+    pub fn rules(&self) -> impl Iterator<Item = &EgressRule> {
+        self.policies.iter().flat_map(|(_, policy)| &policy.allow)
+    }
+
     /// Decides about a connection or flow.
     pub fn authorize(&self, to: &OutsideDestination) -> EgressRuling {
         let ruling = |verdict, policy, host: Option<&Arc<str>>| EgressRuling {
@@ -164,6 +169,11 @@ impl Table {
         let mode = policies.iter().map(|(_, policy)| mode_of(policy)).max()?;
         policies.retain(|(_, policy)| mode_of(policy) == mode);
         Some(PodEgress { first: policies.first()?.0, policies, mode })
+    }
+
+    /// Whether any namespace has an EgressPolicy.
+    pub fn has_egress_policies(&self) -> bool {
+        !self.mesh.egress.0.is_empty()
     }
 
     /// The strictest mode that a pod of the namespace can have, whatever its labels are.

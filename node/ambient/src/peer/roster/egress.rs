@@ -63,13 +63,9 @@ impl Roster {
         desired.egress.is_some() && !self.report.knows_egress && self.report.pods.contains_key(name)
     }
 
-    /// The mode of each pod's EgressPolicies, by the helper's last report. A pod whose capture fails has a finding of its
-    /// own, and counts as done.
+    /// The mode of each pod's EgressPolicies, by the helper's last report. A pod whose capture fails may lack the rules.
     pub(super) fn applied_egress(&self) -> HashMap<Key, EgressMode> {
-        let applied = self.report.pods.iter().filter_map(|(name, now)| {
-            let mode = if now.problem.is_some() { Some(EgressMode::Enforce) } else { now.desired.egress };
-            mode.map(|mode| (key(name), mode))
-        });
-        applied.collect()
+        let captured = self.report.pods.iter().filter(|(_, now)| now.problem.is_none());
+        captured.filter_map(|(name, now)| now.desired.egress.map(|mode| (key(name), mode))).collect()
     }
 }
