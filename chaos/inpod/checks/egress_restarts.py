@@ -170,6 +170,13 @@ def restart_under_load(run: Run, interval: float, min_calls: int) -> None:
         rule = "an address that was looked up while both were down may be denied until its next lookup"
         transcript.line("allowed", transcript.finding(rule, f"{len(failed)} of {len(unrecorded)} were"))
 
+        node.peer.kill()
+        made.cluster.policies[-1] = made.policy(hosts(*ROTATING_HOSTS))
+        made.cluster.publish()
+        run.broke("killed the peer, and removed hosts from the policy")
+        node.peer.start()
+        run.eventually("the next peer ends the connections to them", lambda: [str(it.to) for it in held if not it.call().error], 10)
+
 
 @check()
 def egress_restarts(run: Run) -> None:

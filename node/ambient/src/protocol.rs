@@ -4,7 +4,7 @@
 //! default.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use meshgate_core::snapshot::MeshMode;
 use meshgate_core::table::{ClusterServers, EgressMode};
@@ -42,6 +42,9 @@ pub(crate) enum Request {
     },
     /// Asks who calls a permissive pod in plain text. On success, [`Response::Callers`] takes the place of `Done`.
     Callers { id: u64, pod: String, netns: NamespaceId },
+    /// Ends the TCP connections that a pod has opened to the destinations in `ended`. On success,
+    /// [`Response::Connections`] takes the place of `Done`.
+    EndConnections { id: u64, pod: String, netns: NamespaceId, ended: BTreeSet<SocketAddr> },
     /// Lets sandboxes start.
     Start(Startable),
     #[serde(other)]
@@ -116,6 +119,10 @@ pub(crate) enum Response {
     },
     Report(Report),
     Callers(PlaintextCallers),
+    /// Where the connections go that a pod still has open, without [`State::servers`].
+    Connections {
+        destinations: BTreeSet<SocketAddr>,
+    },
     /// Takes the place of a report until the helper has applied a state.
     NoState,
     #[serde(other)]

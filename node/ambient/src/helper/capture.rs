@@ -169,8 +169,12 @@ impl Capture {
         let features = self.features.filter(|_| self.problem.is_none())?;
         let of_egress = if self.group.is_err() || !features.log {
             Some("the hosts of its EgressPolicies match nothing, and its guests are not checked")
+        } else if self.has_other_addresses {
+            Some("its EgressPolicies do not apply to what leaves by a second interface")
         } else {
-            self.has_other_addresses.then_some("its EgressPolicies do not apply to what leaves by a second interface")
+            (self.egress.is_some() && !network::can_end_connections()).then_some(
+                "its EgressPolicies do not end open TCP connections: the kernel lacks CONFIG_INET_DIAG_DESTROY",
+            )
         };
         let of_egress = self.egress.and(of_egress).map(str::to_owned);
         features.limitation(&self.group).into_iter().chain(of_egress).reduce(|first, next| format!("{first}; {next}"))

@@ -1,8 +1,10 @@
 //! Serves the helper's Unix socket. Each client has its own threads, so one that stalls holds up nobody else.
 
+use std::collections::BTreeSet;
 use std::fs::{self, Permissions};
 use std::io::{self, ErrorKind};
 use std::net::Shutdown;
+use std::net::SocketAddr;
 use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -158,6 +160,10 @@ impl Client {
                 Ok(callers) => self.send(&Response::Callers(callers), &[])?,
                 Err(error) => self.done(id, Some(error.to_string()))?,
             },
+            Ok(Request::EndConnections { id, pod, netns, ended }) => match self.end_connections(&pod, netns, &ended) {
+                Ok(destinations) => self.send(&Response::Connections { destinations }, &[])?,
+                Err(error) => self.done(id, Some(error.to_string()))?,
+            },
             Ok(Request::Start(sandboxes)) => self.shared.set_startable(self.number, Some(sandboxes)),
             Ok(Request::Prepare { id, namespace, name, netns, details }) => {
                 self.done(id, self.prepare(namespace, name, netns, details).err())?;
@@ -209,6 +215,21 @@ impl Client {
         let mut of_node = state.node.node_addresses.clone();
         of_node.extend(addresses.iter().filter_map(|address| source_towards(*address).ok()));
         enrolled.namespace.enter(|| network::plaintext_callers(addresses, &of_node))
+    }
+
+    fn end_connections(
+        &self,
+        pod: &str,
+        netns: NamespaceId,
+        ended: &BTreeSet<SocketAddr>,
+    ) -> io::Result<BTreeSet<SocketAddr>> {
+        let unknown = || io::Error::other(format!("pod {pod} has no EgressPolicy"));
+        let enrolled = self.shared.enrolled(pod, netns).ok_or_else(unknown)?;
+        let state = self.shared.state().ok_or_else(unknown)?;
+        let desired = state.pods.get(pod).filter(|pod| pod.egress.is_some()).ok_or_else(unknown)?;
+        let mut staying = enrolled.namespace.enter(|| network::end_dialled(&desired.addresses, ended))?;
+        staying.retain(|to| !state.servers.dns.contains(to) && !state.servers.api.contains(to));
+        Ok(staying)
     }
 
     fn prepare(&self, namespace: String, name: String, netns: NamespaceId, details: CniDetails) -> Result<(), String> {

@@ -131,6 +131,11 @@ impl Lookups {
         self.state.lock().records.hosts_of(address)
     }
 
+    /// Whether the pod has looked up so many addresses that some may no longer be recorded.
+    pub fn may_have_evicted(&self) -> bool {
+        self.state.lock().records.may_have_evicted()
+    }
+
     /// Notes that the pod has dialled an address of a host, so that the record is not evicted.
     pub fn renew(&self, address: IpAddr, host: &str) {
         let mut state = self.state.lock();

@@ -58,6 +58,11 @@ impl Records {
         self.by_address.get(&address).into_iter().flatten().rev().map(|record| Arc::clone(&record.host)).collect()
     }
 
+    /// Whether there are as many records as an eviction leaves.
+    pub(super) fn may_have_evicted(&self) -> bool {
+        self.count >= MAX_RECORDS - EVICTED
+    }
+
     /// Whether [`Records::add`] would renew this record.
     pub(super) fn is_aging(&self, address: IpAddr, host: &str) -> bool {
         let mut records = self.by_address.get(&address).into_iter().flatten();

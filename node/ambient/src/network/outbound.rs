@@ -14,7 +14,7 @@ use rustix::net::netlink::SOCK_DIAG;
 use crate::netlink::dump;
 
 /// The counters of a busy connection can change while the kernel reads them, so they are read up to this often.
-const ATTEMPTS: usize = 8;
+pub(super) const ATTEMPTS: usize = 8;
 
 /// The bit for `INET_DIAG_INFO` in a request.
 const WITH_TCP_INFO: u8 = 1 << 1;
@@ -52,9 +52,9 @@ impl Outbound {
             if open.is_empty() {
                 return;
             }
-            let mut decide = |ends: Ends, counted_syns: Option<i32>| match counted_syns {
-                Some(0) => drop(open.remove(&ends)),
-                Some(1) if !likely.insert(ends) && open.remove(&ends) => drop(self.known.insert(ends)),
+            let mut decide = |socket: &Msg, counted_syns: Option<i32>| match (ends_of(socket), counted_syns) {
+                (ends, Some(0)) => drop(open.remove(&ends)),
+                (ends, Some(1)) if !likely.insert(ends) && open.remove(&ends) => drop(self.known.insert(ends)),
                 _ => {}
             };
             // A kernel without IPv6 fails only the second.
@@ -68,22 +68,27 @@ impl Outbound {
     }
 }
 
-fn read_sockets(family: i32, mut visit: impl FnMut(Ends, Option<i32>)) -> io::Result<()> {
-    let states = !(1 << TcpState::Listen as u32 | 1 << TcpState::TimeWait as u32 | 1 << TcpState::BoundInactive as u32);
+/// Visits each listener and connection, with its [`counted_syns`].
+pub(super) fn read_sockets(family: i32, mut visit: impl FnMut(&Msg, Option<i32>)) -> io::Result<()> {
+    let states = !(1 << TcpState::TimeWait as u32 | 1 << TcpState::BoundInactive as u32);
     let header =
         ReqV2 { family: family as u8, protocol: libc::IPPROTO_TCP as u8, ext: WITH_TCP_INFO, states, ..ReqV2::new() };
     dump(Some(SOCK_DIAG), &Request::new().op_tcp_diag_dump(&header), |reply| {
         let (socket, attributes) = OpTcpDiagDump::decode_reply(reply);
         // Without counters it has been closed, and nothing can be read from it.
-        visit(ends_of(&socket), attributes.get_tcp_info().map_or(Some(1), |info| counted_syns(&socket, &info)));
+        visit(&socket, attributes.get_tcp_info().map_or(Some(1), |info| counted_syns(&socket, &info)));
     })
 }
 
-fn ends_of(socket: &Msg) -> Ends {
-    let [a, b, c, d, ..] = socket.sockid.dst;
-    let is_ipv4 = i32::from(socket.family) == libc::AF_INET;
-    let remote = if is_ipv4 { IpAddr::from([a, b, c, d]) } else { IpAddr::from(socket.sockid.dst).to_canonical() };
-    Ends { local_port: socket.sockid.sport(), remote: SocketAddr::new(remote, socket.sockid.dport()) }
+pub(super) fn ends_of(socket: &Msg) -> Ends {
+    let remote = SocketAddr::new(address_of(socket, socket.sockid.dst), socket.sockid.dport());
+    Ends { local_port: socket.sockid.sport(), remote }
+}
+
+/// Reads one of the two addresses of a socket.
+pub(super) fn address_of(socket: &Msg, bytes: [u8; 16]) -> IpAddr {
+    let [a, b, c, d, ..] = bytes;
+    if i32::from(socket.family) == libc::AF_INET { [a, b, c, d].into() } else { IpAddr::from(bytes).to_canonical() }
 }
 
 /// The sequence numbers that a socket has used for something else than data and its FIN, if they tell its direction.

@@ -240,7 +240,7 @@ async fn receive(stream: &UnixStream, pending: &Pending, helper: &watch::Sender<
             }
             Response::Report(report) => announce(helper, Helper::Reported(Arc::new(report))),
             Response::NoState => announce(helper, Helper::Awaited),
-            Response::Callers(_) | Response::Unknown => {}
+            Response::Callers(_) | Response::Connections { .. } | Response::Unknown => {}
         }
     }
 }

@@ -4,12 +4,12 @@
 //! [`Follower`] keeps the helper and the pods in step with the table.
 
 mod affinity;
-mod callers;
 mod connection;
 mod desired;
 mod follower;
 mod mesh_scope;
 mod pods;
+mod requests;
 mod roster;
 mod spare_sockets;
 mod starting;

@@ -20,6 +20,7 @@ mod http2;
 mod http3;
 mod layer4;
 mod listen;
+mod pod_revocation;
 mod pod_share;
 mod pod_tcp;
 mod pod_udp;

@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use super::accept::Dispatcher;
 use super::bound::{BoundSocket, PodEntrance};
 use super::captured::capture_socket;
+use super::pod_revocation;
 
 /// A pod may have one in this many of the process's connections.
 const POD_SHARE: usize = 2;
@@ -58,9 +59,12 @@ pub(super) async fn accept_in_pods(dispatcher: Arc<Dispatcher>, pods: CapturedPo
     let (mut served, mut accepting) = (HashMap::new(), FuturesUnordered::new());
     let key = |listeners: &Arc<PodListeners>| Arc::as_ptr(listeners).addr();
     let shares = Shares::new(dispatcher.max_connections());
+    let shared = &dispatcher.shared;
+    let mut revoking = std::pin::pin!(pod_revocation::run(Arc::clone(&shared.proxy), shared.table_changed.clone()));
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
+            never = &mut revoking, if pods.is_enabled() => match never {},
             Some(ended) = accepting.next() => drop(served.remove(&ended)),
             Ok(()) = listeners.changed() => {
                 let all = Arc::clone(&listeners.borrow_and_update());
