@@ -21,7 +21,8 @@ def namespace(name: str, mode: str | None, labels: Object | None = None) -> Obje
 
 def pod(of: Pod) -> Object:
     ports = [{"name": "main", "containerPort": server.TCP}, {"name": "other", "containerPort": server.OTHER_TCP}]
-    container = {"name": "app", "ports": ports, "readinessProbe": {"tcpSocket": {"port": server.PROBE}}}
+    container = {"name": "app", "ports": ports, "readinessProbe": {"tcpSocket": {"port": server.PROBE}},
+                 "securityContext": {"capabilities": of.capabilities}}
     exempt = {"meshgate.dev/plain-ports": f"{server.EXEMPT_TCP},{server.EXEMPT_UDP}/udp"}
     return make(
         "v1", "Pod", of.key, {"labels": of.labels, "annotations": exempt},

@@ -3,9 +3,11 @@
 import contextlib
 import difflib
 import re
+import socket
 import time
+from collections.abc import Iterator
 
-from inpod import client, dns, edge_conditions, meshctl, outside
+from inpod import client, dns, edge_conditions, meshctl, outside, server
 from inpod.check import Run, check, direct, in_parallel
 from inpod.client import Conversation, Target
 from inpod.egress import POLICY, PORTS, Scene, dials, hosts, only, other_ports, scene, targets
@@ -18,6 +20,7 @@ from testkit.objects import Object
 
 API_SERVER = ("10.96.1.1", "fd00:96::1:1")
 API_PORT = 443
+TCP_ESTABLISHED = 1
 ROTATING_HOSTS = [f"*.{domain}" for domain in ROTATING]
 ROTATING_NAMES = [f"www.{domain}" for domain in ROTATING]
 
@@ -56,16 +59,34 @@ def hold(made: Scene, calls: list[Target]) -> dict[Target, Conversation]:
     return held
 
 
+@contextlib.contextmanager
+def listen_beside(pod: Pod, to: Target) -> Iterator[Conversation]:
+    """A connection that looks like an accepted one, because the pod listens on its local port."""
+    with Conversation(pod.netns, to, 5) as connection, pod.netns.open(connection.socket.family, socket.SOCK_STREAM) as listener:
+        for it in (connection.socket, listener):
+            it.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        listener.bind(connection.socket.getsockname())
+        listener.listen()
+        yield connection
+
+
+def is_open(connection: Conversation) -> bool:
+    return connection.socket.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == TCP_ESTABLISHED
+
+
 def must_end_only(made: Scene, held: dict[Target, Conversation], ended: list[Target]) -> None:
     run = made.run
+    staying = {to: it for to, it in held.items() if to not in ended}
     for to in ended:
         held[to].socket.settimeout(run.silence)
-    run.eventually("UDP flows that are no longer allowed end", lambda: [*filter(None, in_parallel(lambda to: not held[to].call().error and str(to), ended))], 5)
+    # The connections end while they are idle.
+    run.eventually("connections that are no longer allowed end", lambda: [str(to) for to in only("tcp", ended) if is_open(held[to])], 5)
+    ended = only("udp", ended)
+    run.eventually("flows that are no longer allowed end", lambda: [*filter(None, in_parallel(lambda to: not held[to].call().error and str(to), ended))], 5)
     made.forget_arrivals()
     for to in ended:
         held[to].socket.send(b"late")
-    staying = [f"{to}: {error}" for to, it in held.items() if to not in ended and (error := it.call().error)]
-    made.report("the other flows and all TCP connections stay", staying, len(held) - len(ended))
+    made.report("the other connections and flows stay", [f"{to}: {error}" for to, it in staying.items() if (error := it.call().error)], len(staying))
     time.sleep(run.silence)
     run.equal("later datagrams of the ended flows", made.arrived(ended), [])
 
@@ -81,7 +102,9 @@ def egress_networks(run: Run) -> None:
         made.apply()
         made.allowed("without a policy", targets(unlisted) + node_ports + api_server)
         before = {it: mesh_rules(it) for it in (pod, unselected)}
-        earlier = hold(made, targets(listed) + targets(unlisted))
+        inside = run.ways(pod, run.pods["vault/far"]) + run.ways(pod, run.pods["legacy/far"])
+        earlier = hold(made, targets(listed) + targets(unlisted) + api_server + only("tcp", [call.target for call in inside]))
+        from_node = [made.stack.enter_context(Conversation(made.node.netns, Target("tcp", it, server.EXEMPT_TCP), run.timeout)) for it in pod.addresses]
 
         def exactly(addresses: list[str]) -> list[str]:
             return [f"{address}/{128 if ':' in address else 32}" for address in addresses]
@@ -91,7 +114,8 @@ def egress_networks(run: Run) -> None:
         made.apply(first, made.policy({"networks": exactly(any_port)}, name="second"))
         made.wait_until_checked(pod)
         run.did(f"selected {pod} with two policies, for public and private addresses of both families")
-        must_end_only(made, earlier, only("udp", targets(unlisted)))
+        must_end_only(made, earlier, targets(unlisted))
+        made.report("connections that the pod has accepted from outside stay", (it.call().error for it in from_node), len(from_node))
         made.allowed("listed ports", targets(listed))
         made.allowed("a range of ports", only("tcp", targets(ranged) + other_ports(ranged)))
         made.allowed("a rule without ports, in the second policy", targets(any_port) + other_ports(any_port))
@@ -100,7 +124,6 @@ def egress_networks(run: Run) -> None:
             *targets(unlisted), *other_ports(listed), *only("udp", targets(ranged)), *node_ports, *targets(unlisted, dns.PORT, dns.PORT),
         ])
         run.equal("pings and other protocols that arrive", made.reached_by_other_protocols(pod.netns, unlisted + any_port, run.silence), [])
-        inside = run.ways(pod, run.pods["vault/far"]) + run.ways(pod, run.pods["legacy/far"])
         made.allowed("enrolled and unenrolled pods, and their Services", [call.target for call in inside])
         made.allowed("to the pod", [call.target for call in direct(unselected, pod)], unselected.netns)
 
@@ -109,9 +132,11 @@ def egress_networks(run: Run) -> None:
         run.equal("changes of its rules", changes(unselected, before[unselected]), [])
 
         held = hold(made, targets(any_port) + targets(listed))
+        listening = [made.stack.enter_context(listen_beside(pod, to)) for to in only("tcp", other_ports(any_port))]
+        held |= {it.to: it for it in listening}
         made.apply(first)
         run.did("deleted the second policy")
-        must_end_only(made, held, only("udp", targets(any_port)))
+        must_end_only(made, held, targets(any_port) + [it.to for it in listening])
         made.denied("new calls", targets(any_port))
 
         made.enforce({"networks": PUBLIC.networks + PRIVATE.networks, "ports": PORTS})
@@ -155,8 +180,10 @@ def egress_hosts(run: Run) -> None:
         made.denied("unlisted and similar names, and other ports of a host", targets(unlisted) + other_ports(ZONE["api.payments.example"]))
         time.sleep(max(0, expired - time.monotonic()))
         made.allowed("addresses whose TTLs of 0 and 1 s have passed", targets(cached))
-        made.enforce(hosts("later.example", "other.cdn.example"))
+        held = hold(made, targets(cached + made.resolver.addresses("db.corp.example")))
+        made.enforce(hosts("later.example", "other.cdn.example", "db.corp.example"))
         run.did("replaced the policy's hosts")
+        must_end_only(made, held, targets(cached))
         made.allowed("a new host, without a new lookup", targets(ZONE["later.example"]))
         made.denied("a removed host, and an unlisted alias of a listed one", targets(cached + made.resolver.addresses("alias.example")))
 
@@ -246,7 +273,7 @@ INVALID_RULES: dict[str, Object] = {
 
 @check()
 def egress_findings(run: Run) -> None:
-    """An invalid policy allows nothing, and a policy that selects a permissive or unenrolled pod has a finding."""
+    """An invalid policy allows nothing, and a policy that selects a permissive or unenrolled pod, or one with NET_RAW, has a finding."""
     with scene(run) as made:
         valid = {"networks": PUBLIC.networks + PRIVATE.networks, "ports": PORTS}
         calls = targets(made.unnamed())
@@ -256,7 +283,10 @@ def egress_findings(run: Run) -> None:
             must_find(run, "MG0016", f"vault/{POLICY}")
             made.enforce(valid)
             made.allowed("once the policy is valid", calls)
-        run.equal("its findings", findings(run, "MG0016") + findings(run, "MG0365"), [])
+        run.equal("its findings", findings(run, "MG0016") + findings(run, "MG0365") + findings(run, "MG0367"), [])
+        made.pod.capabilities = {}
+        made.enforce(valid)
+        must_find(run, "MG0367", f"vault/{POLICY}")
         epoch = run.cluster.files.folders["run"] / "epoch"
         run.eventually("no released reconciler may lead", lambda: edge_conditions.MARKER not in epoch.read_text())
 

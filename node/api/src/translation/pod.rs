@@ -37,9 +37,22 @@ struct Container {
     readiness_probe: Value,
     startup_probe: Value,
     lifecycle: Value,
+    security_context: Value,
 }
 
 impl Container {
+    /// Whether it may have `NET_RAW`, which runtimes grant by default, or `NET_ADMIN`. The user does not matter, because a
+    /// program can become root through a setuid file.
+    fn may_bypass_rules(&self) -> bool {
+        let lists = |list: &str, wanted: &[&str]| {
+            let mut names = self.security_context["capabilities"][list].as_array().into_iter().flatten();
+            names.any(|name| name.as_str().is_some_and(|name| wanted.iter().any(|it| it.eq_ignore_ascii_case(name))))
+        };
+        self.security_context["privileged"] == true
+            || lists("add", &["ALL", "NET_RAW", "NET_ADMIN", "CAP_NET_RAW", "CAP_NET_ADMIN"])
+            || !lists("drop", &["ALL", "NET_RAW"])
+    }
+
     /// The ports of the pod to which the kubelet connects.
     fn probe_ports(&self) -> impl Iterator<Item = u16> {
         let (start, stop) = (&self.lifecycle["postStart"], &self.lifecycle["preStop"]);
@@ -93,6 +106,7 @@ pub(super) fn pod(value: Value, check: &mut Checker) -> Option<Pod> {
     let mut probe_ports: Vec<u16> = containers.iter().flat_map(Container::probe_ports).collect();
     probe_ports.sort_unstable();
     probe_ports.dedup();
+    pod.may_bypass_rules = containers.iter().any(Container::may_bypass_rules);
     pod.ports = containers.into_iter().filter_map(|container| container.ports).flatten().filter_map(named).collect();
     let all = status.pod_ips.map(|all| all.into_iter().map(|address| address.ip).collect());
     pod.addresses = addresses(["status.podIP", "status.podIPs"], status.pod_ip, all, check);

@@ -68,7 +68,9 @@ pub fn namespace(name: &str) -> Value {
 }
 
 pub fn pod(namespace: &str, name: &str, address: &str) -> Value {
-    let container = json!({"name": "app", "ports": [{"name": "web", "containerPort": 8080}]});
+    let security = json!({"capabilities": {"drop": ["ALL"]}});
+    let container =
+        json!({"name": "app", "ports": [{"name": "web", "containerPort": 8080}], "securityContext": security});
     json!({
         "apiVersion": "v1", "kind": "Pod", "metadata": {"namespace": namespace, "name": name, "labels": {"app": name}},
         "spec": {"nodeName": "a", "containers": [container]}, "status": {"phase": "Running", "podIP": address},

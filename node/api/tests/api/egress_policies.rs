@@ -169,6 +169,24 @@ fn pods_that_are_not_strict_and_older_peers_are_named() {
 }
 
 #[test]
+fn pods_whose_capabilities_get_past_the_rules_are_named() {
+    let mut mesh = Mesh::of(&[for_cart("one", json!([]))]);
+    mesh.put(&[in_mode(namespace("shop"), "strict")]);
+    for (security, is_named) in [
+        (Value::Null, true),
+        (json!({"capabilities": {"drop": ["net_raw"]}}), false),
+        (json!({"capabilities": {"drop": ["ALL"], "add": ["NET_ADMIN"]}}), true),
+        (json!({"capabilities": {"drop": ["ALL"], "add": ["NET_BIND_SERVICE"]}}), false),
+        (json!({"capabilities": {"drop": ["ALL"]}, "privileged": true}), true),
+    ] {
+        let mut cart = pod("shop", "cart", "10.0.0.2");
+        cart["spec"]["initContainers"] = json!([{"name": "setup", "securityContext": security}]);
+        mesh.put(&[cart]);
+        assert_eq!(mesh.codes(), Vec::from_iter(is_named.then_some("MG0367")), "{security}");
+    }
+}
+
+#[test]
 fn without_the_ambient_mesh_a_policy_is_not_accepted() {
     let mut mesh = Mesh::with(AmbientMode::WhenLabeled, &[for_cart("one", json!([]))]);
     assert!(accepted(&mesh).starts_with("NotEnforced: ") && mesh.codes() == ["MG0365"]);

@@ -25,7 +25,7 @@ const OF_POD: [(&str, &[&str]); 2] = [
     ("status", &["phase", "podIP", "podIPs", "conditions"]),
 ];
 
-/// A pod's container lists, of which only the named ports and the targets of probes are kept.
+/// A pod's container lists, of which only the named ports, the targets of probes and the capabilities are kept.
 const CONTAINERS: [&str; 2] = ["containers", "initContainers"];
 
 /// The fields on the way from a container to the port of a probe or lifecycle hook.
@@ -69,7 +69,7 @@ impl Raw {
                 let fields = value.get_mut(part).and_then(Value::as_object_mut);
                 fields.into_iter().for_each(|fields| fields.retain(|name, _| kept.contains(&name.as_str())));
             }
-            value.get_mut("spec").and_then(Value::as_object_mut).into_iter().for_each(keep_ports);
+            value.get_mut("spec").and_then(Value::as_object_mut).into_iter().for_each(reduce_containers);
             value.pointer_mut("/status/conditions").and_then(Value::as_array_mut).into_iter().for_each(keep_readiness);
         }
         Raw { meta, value }
@@ -134,20 +134,21 @@ fn keep_readiness(conditions: &mut Vec<Value>) {
     }
 }
 
-/// Reduces a pod's containers to their named ports and the targets of their probes.
-fn keep_ports(spec: &mut Map<String, Value>) {
+/// Reduces a pod's containers to their named ports, the targets of their probes and their capabilities.
+fn reduce_containers(spec: &mut Map<String, Value>) {
     for list in CONTAINERS {
         let Some(containers) = spec.get_mut(list).and_then(Value::as_array_mut) else { continue };
         for container in containers.iter_mut() {
             let ports = container.get_mut("ports").and_then(Value::as_array_mut).map(std::mem::take);
             let named: Vec<Value> = ports.into_iter().flatten().filter(|port| port.get("name").is_some()).collect();
+            let mut security = container.get_mut("securityContext").map(Value::take);
+            let fields = security.as_mut().and_then(Value::as_object_mut);
+            fields.into_iter().for_each(|it| it.retain(|name, _| name == "capabilities" || name == "privileged"));
             let mut kept = probe_targets(container.take());
+            kept.extend(security.map(|security| ("securityContext".to_owned(), security)));
             kept.extend((!named.is_empty()).then(|| ("ports".to_owned(), Value::Array(named))));
-            *container = if kept.is_empty() { Value::Null } else { Value::Object(kept) };
-        }
-        containers.retain(|container| !container.is_null());
-        if containers.is_empty() {
-            spec.remove(list);
+            // An empty container stays, because it has the default capabilities.
+            *container = Value::Object(kept);
         }
     }
 }
@@ -257,8 +258,8 @@ mod tests {
         };
         let essence = |pod: Raw| pod.into_translatable(&ApiResource::from_gvk_with_plural(&gvk, "pods"));
         let (value, digest) = essence(pod("10.0.0.1", "False", "a"));
-        let containers = json!([{"ports": [{"name": "p", "containerPort": 2}]}]);
-        assert_eq!(value["spec"], json!({"nodeName": "n1", "containers": containers}));
+        let containers = json!([{}, {"ports": [{"name": "p", "containerPort": 2}]}]);
+        assert_eq!(value["spec"], json!({"nodeName": "n1", "containers": containers, "initContainers": [{}]}));
         let (ips, conditions) = (json!([{"ip": "10.0.0.1"}]), json!([{"type": "Ready", "status": "False"}]));
         let status = json!({"phase": "Running", "podIP": "10.0.0.1", "podIPs": ips, "conditions": conditions});
         assert_eq!(value["status"], status);
@@ -276,7 +277,8 @@ mod tests {
             "readinessProbe": {"exec": {"command": ["true"]}},
             "lifecycle": {"preStop": {"httpGet": {"host": "other", "port": 81}}},
         });
-        let sidecar = json!({"startupProbe": {"grpc": {"port": 82}}});
+        let security = json!({"privileged": false, "capabilities": {"drop": ["ALL"]}});
+        let sidecar = json!({"startupProbe": {"grpc": {"port": 82}}, "securityContext": security});
         let spec = json!({"containers": [container], "initContainers": [sidecar], "runtimeClassName": "gvisor"});
         let raw = Raw::new(json!({"metadata": metadata, "spec": spec}));
         let kept = json!({

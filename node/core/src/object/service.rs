@@ -71,4 +71,6 @@ pub struct Pod {
     pub sandbox_uid: Option<String>,
     /// Whether it is being deleted.
     pub is_terminating: bool,
+    /// Whether a container may have `NET_RAW` or `NET_ADMIN`, which let it go around the pod's rules.
+    pub may_bypass_rules: bool,
 }

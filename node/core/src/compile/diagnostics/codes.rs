@@ -245,6 +245,10 @@ codes! {
     /// Some peers are too old to enforce EgressPolicies, so the pods on their nodes reach everything. Upgrade the nodes
     /// that the message names.
     pub(crate) EGRESS_POLICY_IGNORED = "MG0366", Warning;
+    /// An EgressPolicy selects pods with a container that may have `NET_RAW` or `NET_ADMIN`, and so can send packets past
+    /// the policy. Runtimes grant `NET_RAW` by default. Set `securityContext.capabilities.drop: [ALL]` or `[NET_RAW]` in
+    /// each container and init container, and add neither capability.
+    pub(crate) EGRESS_PODS_PRIVILEGED = "MG0367", Warning;
     /// The label `meshgate.dev/mesh` of a namespace or pod has an unknown value, so `strict` applies. Use `permissive`,
     /// `strict` or `"off"`, which needs its quotes in YAML.
     pub MESH_MODE_UNKNOWN = "MG0370", Error;

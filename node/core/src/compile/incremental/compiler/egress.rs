@@ -15,14 +15,23 @@ use crate::snapshot::{Kind, MeshMode};
 /// The most pods or nodes that a message names.
 const MAX_NAMED: usize = 5;
 
+const SELECTOR: &str = "spec.podSelector";
+
 const WITHOUT_MESH: &str = "is not enforced, because no pod is in the ambient mesh; install it, and label the namespace \
     meshgate.dev/mesh=strict";
+
+/// Why the traffic of a selected pod can leave unchecked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Gap {
+    NotStrict,
+    Capabilities,
+}
 
 /// What keeps EgressPolicies from being enforced.
 #[derive(Debug, Default)]
 pub(super) struct EgressGaps {
-    /// For each published policy, the names of the pods that it selects and that are not strict.
-    open_pods: BTreeMap<ObjectRef, BTreeSet<Arc<str>>>,
+    /// For each published policy, the names of the pods that it selects and cannot confine.
+    open_pods: BTreeMap<ObjectRef, BTreeMap<Arc<str>, Gap>>,
     /// The nodes whose peers do not know the kind.
     older_peers: BTreeSet<String>,
     have_peers_changed: bool,
@@ -69,7 +78,7 @@ impl Compiler {
         self.egress_gaps.open_pods.remove(name);
         if let Some(policy) = policy {
             let pods = objects.in_namespace(ObjectKind::Pod, &name.namespace).map(|pod| &pod.meta.object);
-            let open = pods.filter(|pod| self.is_open(policy, pod)).map(|pod| Arc::clone(&pod.name)).collect();
+            let open = pods.filter_map(|pod| Some((Arc::clone(&pod.name), self.gap_of(policy, pod)?))).collect();
             self.egress_gaps.open_pods.insert(name.clone(), open);
         }
         let resource = policy.map(|declared| Resource::EgressPolicy(Arc::clone(&declared.policy)));
@@ -79,17 +88,27 @@ impl Compiler {
     /// Adds the policies whose open pods change to `outdated`.
     fn note_egress_pod(&mut self, pod: &ObjectRef, outdated: &mut BTreeSet<ObjectRef>) {
         for policy in self.world.objects.in_namespace(ObjectKind::EgressPolicy, &pod.namespace) {
-            let is_open = declared(policy).is_some_and(|policy| self.is_open(policy, pod));
+            let gap = declared(policy).and_then(|policy| self.gap_of(policy, pod));
             let Some(open) = self.egress_gaps.open_pods.get_mut(&policy.meta.object) else { continue };
-            let has_changed = if is_open { open.insert(Arc::clone(&pod.name)) } else { open.remove(&pod.name) };
-            outdated.extend(has_changed.then(|| policy.meta.object.clone()));
+            let before = match gap {
+                Some(gap) => open.insert(Arc::clone(&pod.name), gap),
+                None => open.remove(&pod.name),
+            };
+            outdated.extend((before != gap).then(|| policy.meta.object.clone()));
         }
     }
 
-    /// Whether the policy selects a running pod that is not strict.
-    fn is_open(&self, declared: &EgressPolicy, pod: &ObjectRef) -> bool {
-        let Some(Resource::Pod(pod)) = self.resources.get(&key(Kind::Workload, pod)) else { return false };
-        pod.workload.mesh.mode != MeshMode::Strict && declared.policy.pods.selects(&pod.workload.labels)
+    /// Returns `None` unless the policy selects the pod, and the pod runs.
+    fn gap_of(&self, declared: &EgressPolicy, name: &ObjectRef) -> Option<Gap> {
+        let Some(Resource::Pod(pod)) = self.resources.get(&key(Kind::Workload, name)) else { return None };
+        if !declared.policy.pods.selects(&pod.workload.labels) {
+            return None;
+        }
+        if pod.workload.mesh.mode != MeshMode::Strict {
+            return Some(Gap::NotStrict);
+        }
+        let spec = &self.world.objects.named(name)?.spec;
+        matches!(spec, Spec::Pod(pod) if pod.may_bypass_rules).then_some(Gap::Capabilities)
     }
 
     /// Records the status and findings of a policy.
@@ -105,8 +124,11 @@ impl Compiler {
             Some(_) if older_peers.is_empty() => None,
             Some(_) => Some(codes::EGRESS_POLICY_IGNORED.at(name, "", about_older_peers(older_peers))),
         };
-        let partial = open_pods.filter(|pods| !pods.is_empty());
-        let partial = partial.map(|pods| codes::EGRESS_PODS_OPEN.at(name, "spec.podSelector", about_open_pods(pods)));
+        let with = |gap| listed(open_pods?.iter().filter(|(_, it)| **it == gap).map(|(pod, _)| pod));
+        let partial =
+            with(Gap::NotStrict).map(|pods| codes::EGRESS_PODS_OPEN.at(name, SELECTOR, about_open_pods(&pods)));
+        let privileged = with(Gap::Capabilities)
+            .map(|pods| codes::EGRESS_PODS_PRIVILEGED.at(name, SELECTOR, about_privileged_pods(&pods)));
         let accepted = match (&policy.broken, &ignored, &partial) {
             (Some(why), ..) => {
                 condition_false("", ACCEPTED, "Invalid", format!("{why}; it allows nothing until this is fixed"))
@@ -117,7 +139,7 @@ impl Compiler {
             _ => condition_true("", ACCEPTED, "Accepted"),
         };
         let status = status(&object.meta, open_pods.map(|_| key(Kind::EGRESS_POLICY, name)), vec![accepted]);
-        self.reports.set_findings(name, ignored.into_iter().chain(partial).collect());
+        self.reports.set_findings(name, ignored.into_iter().chain(partial).chain(privileged).collect());
         self.set_status(name, Some(status));
     }
 }
@@ -127,18 +149,29 @@ fn declared(object: &Object) -> Option<&EgressPolicy> {
 }
 
 fn about_older_peers(nodes: &BTreeSet<String>) -> String {
-    format!("is not enforced on the nodes whose peers have version 0.3.0 or earlier: {}; upgrade them", listed(nodes))
-}
-
-fn about_open_pods(pods: &BTreeSet<Arc<str>>) -> String {
     format!(
-        "selects pods that are not strict, whose traffic can leave unchecked: {}; label the namespace \
-         meshgate.dev/mesh=strict, or narrow the selector",
-        listed(pods)
+        "is not enforced on the nodes whose peers have version 0.3.0 or earlier: {}; upgrade them",
+        listed(nodes.iter()).unwrap_or_default()
     )
 }
 
-fn listed(names: &BTreeSet<impl AsRef<str>>) -> String {
-    let first = Vec::from_iter(names.iter().take(MAX_NAMED).map(AsRef::as_ref)).join(", ");
-    if names.len() > MAX_NAMED { format!("{first} and others") } else { first }
+fn about_open_pods(pods: &str) -> String {
+    format!(
+        "selects pods that are not strict, whose traffic can leave unchecked: {pods}; label the namespace \
+         meshgate.dev/mesh=strict, or narrow the selector"
+    )
+}
+
+fn about_privileged_pods(pods: &str) -> String {
+    format!(
+        "selects pods that may have NET_RAW or NET_ADMIN, and so can send packets past it: {pods}; in each container, \
+         set securityContext.capabilities.drop to [ALL] or [NET_RAW], and add neither capability"
+    )
+}
+
+/// Returns `None` if there are no names.
+fn listed<'n>(mut names: impl Iterator<Item = &'n (impl AsRef<str> + 'n)>) -> Option<String> {
+    let first = Vec::from_iter(names.by_ref().take(MAX_NAMED).map(AsRef::as_ref)).join(", ");
+    let others = if names.next().is_some() { " and others" } else { "" };
+    (!first.is_empty()).then(|| format!("{first}{others}"))
 }
