@@ -86,3 +86,18 @@ def egress_wait(run: Run) -> None:
             early = meshctl.call(run, f"wait egresspolicy/vault/{POLICY} --timeout 2s")
         output = early.stdout + early.stderr
         run.must("it waits for a pod whose capture fails, and says why", early.returncode != 0 and f"uses port {CAPTURE_PORT}" in output, output)
+
+        run.cluster.delete_pod(blocked)
+        far = run.cluster.nodes[1]
+        far.peer.kill()
+        run.broke(f"killed the peer of {far.name}")
+        run.eventually("gossip considers it dead", lambda: "unreachable" not in meshctl.call(run, "peers").stdout)
+        run.cluster.policies.append(made.policy(name="second"))
+        run.cluster.publish()
+        early = meshctl.call(run, "wait egresspolicy/vault/second --timeout 2s")
+        output = early.stdout + early.stderr
+        run.must("it waits for an unreachable peer", early.returncode != 0 and f"missing: {far.name}" in output, output)
+        far.peer.start()
+        done = meshctl.call(run, "wait egresspolicy/vault/second")
+        run.must("it succeeds once the peer is back", done.returncode == 0, done.stdout + done.stderr)
+        run.cluster.wait_for_tunnels()

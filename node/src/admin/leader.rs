@@ -168,7 +168,8 @@ impl LeaderService {
         response.result = if done { "live" } else { "timeout" }.to_owned();
         if done {
             let (nodes, members) = (self.leader.nodes().borrow().clone(), self.members.borrow().clone());
-            response.reasons.extend(self.followers.read(|all| target.uncounted(all, &members, nodes.as_deref())));
+            let uncounted = self.followers.read(|all| target.uncounted(all, &members, nodes.as_deref()));
+            target.report_uncounted(uncounted, &mut response);
         }
         if let Some(reasons) = target.not_bound(&expected) {
             response.result = "rejected".to_owned();

@@ -98,23 +98,37 @@ impl WaitTarget {
         silent.chain(held.take(MAX_REASONS)).collect()
     }
 
-    /// Names the gateways that the wait has left out because gossip considers them dead. They may still be serving.
+    /// The gateways that the wait has left out because gossip considers them dead. They may still be serving.
     /// `nodes` holds the names of the Kubernetes Nodes, if they are known.
     pub(super) fn uncounted(
         &self,
         followers: &FollowerMap,
         members: &Members,
         nodes: Option<&BTreeSet<String>>,
-    ) -> Option<String> {
+    ) -> Vec<String> {
         let dead = members.nodes().filter(|it| !it.alive && it.facts.roles.gateway && !it.facts.draining);
         let may_lack = |node: &&NodeName| {
             nodes.is_none_or(|nodes| nodes.contains(&*node.0))
                 && !followers.get(*node).is_some_and(|it| self.live_on(it))
         };
-        let mut names = Vec::from_iter(dead.map(|member| &member.facts.node).filter(may_lack).map(ToString::to_string));
+        dead.map(|member| &member.facts.node).filter(may_lack).map(ToString::to_string).collect()
+    }
+
+    /// Adds the [uncounted](Self::uncounted) gateways to a successful response. An EgressPolicy is not live without them,
+    /// because their pods keep running unchecked.
+    pub(super) fn report_uncounted(&self, mut names: Vec<String>, response: &mut pb::WaitResponse) {
+        if names.is_empty() {
+            return;
+        }
+        if matches!(&self.scope, Scope::Resource(key) if key.kind == Kind::EGRESS_POLICY) {
+            response.result = "timeout".to_owned();
+            response.expected += count(names.len());
+            response.reasons.push("the pods on a node whose peer is unreachable may lack the policy".to_owned());
+            return response.missing.extend(names);
+        }
         let more = names.drain(names.len().min(MAX_REASONS)..).count();
         names.extend((more > 0).then(|| format!("and {more} more")));
-        (!names.is_empty()).then(|| format!("unreachable peers are not counted: {}", names.join(", ")))
+        response.reasons.push(format!("unreachable peers are not counted: {}", names.join(", ")));
     }
 
     /// The peers' bind errors that concern the target.
@@ -210,8 +224,10 @@ mod tests {
         let followers = [follower("a", 1, true, HEAD), follower("b", 1, false, HEAD)].into();
         let members = Members::of(vec![member("a", true), member("b", false), member("c", false)]);
         let uncounted = |nodes| target(Scope::Everything).uncounted(&followers, &members, nodes);
-        assert_eq!(uncounted(None).unwrap(), "unreachable peers are not counted: c");
-        assert_eq!(uncounted(Some(&BTreeSet::new())), None, "its Node was deleted");
+        let mut response = pb::WaitResponse::default();
+        target(Scope::Everything).report_uncounted(uncounted(None), &mut response);
+        assert_eq!(response.reasons, ["unreachable peers are not counted: c"]);
+        assert!(uncounted(Some(&BTreeSet::new())).is_empty(), "its Node was deleted");
     }
 
     #[test]
