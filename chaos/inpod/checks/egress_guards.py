@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 from inpod import client, dns, objects, outside
 from inpod.check import TRANSPORTS, Run, check, in_parallel
-from inpod.checks.egress_rules import ROTATING_HOSTS, ROTATING_NAMES, findings, must_find
+from inpod.checks.egress_rules import ROTATING_HOSTS, ROTATING_NAMES, findings, hold, must_end_only, must_find
 from inpod.checks.interfaces import guest_of
 from inpod.checks.starting import start, without_leader
 from inpod.checks.versions import install, old_program, restart
@@ -258,7 +258,7 @@ def egress_bad_responses(run: Run) -> None:
         server = run.cluster.add_pod("kube-system/broken", run.cluster.nodes[1])
         made.outside.dns_pods.append(server)
         made.stack.enter_context(dns.scripted_server(server.netns, respond))
-        rule: Object = hosts("*.bad.example")
+        rule: Object = hosts("*.bad.example", LISTED)
         made.enforce(rule)
 
         def ask(protocol: client.Protocol, name: str) -> None:
@@ -284,6 +284,7 @@ def egress_bad_responses(run: Run) -> None:
             run.equal("ignored responses", {reason: count - before[reason] for reason, count in counts().items()},
                       {reason: len(labels) for reason, labels in COUNTED.items()})
 
+        held = hold(made, only("tcp", targets(made.resolver.addresses(LISTED))))
         responses = MAX_RECORDS // FLOOD_ADDRESSES + 8
         for number in range(responses):
             ask("udp", f"{number}.flood.example")
@@ -293,6 +294,14 @@ def egress_bad_responses(run: Run) -> None:
         run.did("added a rule for those names")
         made.allowed("the latest of them", targets(flooded(responses - 1)[::16]))
         made.denied("the earliest, which were evicted", targets(flooded(0)[::16]))
+        for number in range(responses, 2 * responses):
+            ask("udp", f"{number}.flood.example")
+        run.did("looked up as many addresses again, which that rule names")
+        withdrawn = only("tcp", targets(flooded(2 * responses - 1)[:1]))
+        held |= hold(made, withdrawn)
+        made.enforce(hosts(LISTED))
+        run.did("removed the hosts of those addresses from the policy, and kept one that was looked up before them")
+        must_end_only(made, held, withdrawn)
         run.must("the peer still runs", made.node.peer.running and made.node.peer.pid == pid, made.node.peer.running)
 
 

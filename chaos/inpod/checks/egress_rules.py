@@ -2,6 +2,7 @@
 
 import contextlib
 import difflib
+import functools
 import re
 import socket
 import time
@@ -21,6 +22,7 @@ from testkit.objects import Object
 API_SERVER = ("10.96.1.1", "fd00:96::1:1")
 API_PORT = 443
 TCP_ESTABLISHED = 1
+SILENT_PORT = 7100
 ROTATING_HOSTS = [f"*.{domain}" for domain in ROTATING]
 ROTATING_NAMES = [f"www.{domain}" for domain in ROTATING]
 
@@ -68,6 +70,20 @@ def listen_beside(pod: Pod, to: Target) -> Iterator[Conversation]:
         listener.bind(connection.socket.getsockname())
         listener.listen()
         yield connection
+
+
+def close_with_queued_data(made: Scene, addresses: list[str]) -> None:
+    """The outside does not read these connections, so their sockets stay in the pod's kernel."""
+    listener = made.stack.enter_context(made.outside.host.netns.open(socket.AF_INET6, socket.SOCK_STREAM))
+    listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
+    listener.bind(("::", SILENT_PORT))
+    listener.listen()
+    for address in addresses:
+        with client.connect(made.pod.netns, Target("tcp", address, SILENT_PORT), made.run.timeout) as stream:
+            stream.setblocking(False)
+            with contextlib.suppress(BlockingIOError):
+                while True:
+                    stream.send(bytes(65536))
 
 
 def is_open(connection: Conversation) -> bool:
@@ -134,9 +150,13 @@ def egress_networks(run: Run) -> None:
         held = hold(made, targets(any_port) + targets(listed))
         listening = [made.stack.enter_context(listen_beside(pod, to)) for to in only("tcp", other_ports(any_port))]
         held |= {it.to: it for it in listening}
+        close_with_queued_data(made, any_port)
+        still_sending = functools.partial(pod.netns.run, "ss", "-Htn", f"dport = :{SILENT_PORT}")
+        run.equal("closed sockets with queued data", len(still_sending().splitlines()), len(any_port))
         made.apply(first)
         run.did("deleted the second policy")
         must_end_only(made, held, targets(any_port) + [it.to for it in listening])
+        run.eventually("the closed sockets end too", still_sending, 5)
         made.denied("new calls", targets(any_port))
 
         made.enforce({"networks": PUBLIC.networks + PRIVATE.networks, "ports": PORTS})

@@ -145,6 +145,21 @@ impl Lookups {
         }
     }
 
+    /// Whether so many addresses were looked up that those of open connections must be renewed. If so,
+    /// [`Lookups::end_renewal`] must follow.
+    pub(crate) fn begin_renewal(&self) -> bool {
+        self.state.lock().records.begin_renewal()
+    }
+
+    /// Renews the listed hosts of the addresses that the pod is connected to.
+    pub(crate) fn end_renewal(&self, in_use: impl Iterator<Item = IpAddr>) {
+        for address in in_use {
+            let listed = self.hosts_of(address).into_iter().rev().filter(|host| self.is_listed(host));
+            listed.for_each(|host| self.renew(address, &host));
+        }
+        self.state.lock().records.end_renewal();
+    }
+
     /// Takes in what the node's other processes have recorded.
     pub fn catch_up(&self) {
         self.state.lock().catch_up(&|host| self.is_listed(host));

@@ -17,13 +17,21 @@ const EVICTED: usize = MAX_RECORDS / 8;
 /// A use renews a record only once this many others have come after it, because each renewal is written to the journal.
 const RENEWED_AFTER: u64 = MAX_RECORDS as u64 / 4;
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Records {
     /// The hosts of each address, the latest lookup last.
     by_address: HashMap<IpAddr, Vec<Record>>,
     count: usize,
     /// Counts the records that were added or renewed.
     clock: u64,
+    /// The clock when the addresses of open connections were last renewed. `None` while that is under way.
+    in_use_renewed: Option<u64>,
+}
+
+impl Default for Records {
+    fn default() -> Self {
+        Records { by_address: HashMap::new(), count: 0, clock: 0, in_use_renewed: Some(0) }
+    }
 }
 
 #[derive(Debug)]
@@ -56,6 +64,16 @@ impl Records {
     /// The hosts of an address, the latest lookup first.
     pub(super) fn hosts_of(&self, address: IpAddr) -> Vec<Arc<str>> {
         self.by_address.get(&address).into_iter().flatten().rev().map(|record| Arc::clone(&record.host)).collect()
+    }
+
+    /// Whether the addresses of open connections must be renewed now. If so, [`Records::end_renewal`] must follow.
+    pub(super) fn begin_renewal(&mut self) -> bool {
+        let is_filling = self.count >= MAX_RECORDS / 2;
+        self.in_use_renewed.take_if(|at| is_filling && self.clock - *at >= RENEWED_AFTER).is_some()
+    }
+
+    pub(super) fn end_renewal(&mut self) {
+        self.in_use_renewed = Some(self.clock);
     }
 
     /// Whether there are as many records as an eviction leaves.

@@ -50,8 +50,8 @@ fn dialled_from(addresses: &[IpAddr]) -> io::Result<Vec<Msg>> {
     for attempt in 0..ATTEMPTS {
         let mut visit = |socket: &Msg, counted_syns: Option<i32>| {
             let state = TcpState::from_value(socket.state.into());
-            // A socket without an inode is closed, or not accepted yet.
-            let is_open = socket.inode != 0 && !matches!(state, Some(TcpState::SynSent | TcpState::Listen));
+            // A socket that its program has closed has no inode, and still sends what it has queued.
+            let is_open = (socket.inode != 0 || socket.wqueue > 0) && !matches!(state, Some(TcpState::SynSent));
             if matches!(state, Some(TcpState::Listen)) {
                 listening.insert(socket.sockid.sport());
             } else if attempt == 0 && is_open && addresses.contains(&address_of(socket, socket.sockid.src)) {

@@ -1,10 +1,11 @@
 //! Asks the helper about a pod's connections.
 //!
-//! Each request blocks, on a connection of its own, so that requests for sockets do not wait behind it.
+//! Each request blocks its thread, on a connection of its own, so that requests for sockets do not wait behind it.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -18,6 +19,8 @@ use crate::protocol::{Request, Response, pod_name};
 const CALLERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it may take to end the connections of one pod.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the pod's queue waits for a renewal, which then goes on beside it.
+const RENEWAL_WAIT: Duration = Duration::from_millis(100);
 
 impl CapturedPod {
     /// Who calls this permissive pod in plain text. It blocks.
@@ -43,6 +46,21 @@ impl CapturedPod {
             Response::Connections { destinations } => Ok(destinations),
             _ => Err(ErrorKind::InvalidData.into()),
         }
+    }
+
+    /// Keeps the lookups of the pod's open connections from being evicted, because a changed policy would end a connection
+    /// whose host is unknown. Call it after each DNS response. It returns at once, except after every 1,024 new addresses.
+    pub async fn renew_lookups_in_use(self: &Arc<Self>) {
+        if !self.lookups.begin_renewal() {
+            return;
+        }
+        let pod = Arc::clone(self);
+        let renewing = tokio::task::spawn_blocking(move || {
+            // Without a helper, the next renewal may still come in time.
+            let in_use = pod.end_connections(BTreeSet::new()).unwrap_or_default();
+            pod.lookups.end_renewal(in_use.iter().map(SocketAddr::ip));
+        });
+        let _ = tokio::time::timeout(RENEWAL_WAIT, renewing).await;
     }
 
     fn ask(&self, request: &Request, timeout: Duration) -> io::Result<Response> {

@@ -136,9 +136,11 @@ impl Dispatcher {
         if self.started_alone.is_some_and(|started| started.elapsed() < COLD_START) {
             // Their clients may have given up while no peer ran. The others repeat their packets.
             for logged in (0..MAX_STALE_PACKETS).map_while(|_| receive().ok()) {
-                // The sender of a refused segment has been reset, and repeats nothing.
-                if let Some(Logged::Refused(packet)) = logged {
-                    reset_receiver(queue, &packet);
+                match logged {
+                    // The sender of a refused segment has been reset, and repeats nothing.
+                    Some(Logged::Refused(packet)) => reset_receiver(queue, &packet),
+                    Some(Logged::DnsResponse(_)) => entrance.pod.renew_lookups_in_use().await,
+                    _ => {}
                 }
             }
         }
@@ -150,7 +152,7 @@ impl Dispatcher {
                     self.hand_over_held(entrance, Box::new(Held { queue: Arc::clone(queue), packet: *packet })).await
                 }
                 Ok(Some(Logged::Refused(packet))) => reset_receiver(queue, &packet),
-                Ok(Some(Logged::DnsResponse(_))) => {}
+                Ok(Some(Logged::DnsResponse(_))) => entrance.pod.renew_lookups_in_use().await,
                 Ok(Some(logged)) => entrance.notify(DatagramEvent::Logged(logged)).await,
                 Ok(None) => count(&self.shared.stats.queue_full),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => ready.clear_ready(),

@@ -30,7 +30,7 @@ struct Confined {
     pod: Arc<CapturedPod>,
     /// What its policies allow.
     rules: Vec<EgressRule>,
-    /// Whether this process has seen one of its rules go.
+    /// Whether this process has seen one of its rules go or shrink.
     has_lost_rule: bool,
     checks_left: u8,
     next_check: Instant,
@@ -78,7 +78,7 @@ impl Confined {
         let rules = || policies.rules().cloned().collect();
         Some(match known {
             Some(known) if policies.rules().eq(&known.rules) => known,
-            Some(known) if known.rules.iter().all(|rule| policies.rules().any(|it| it == rule)) => {
+            Some(known) if known.rules.iter().all(|rule| policies.rules().any(|it| it.includes(rule))) => {
                 Confined { rules: rules(), ..known }
             }
             _ => Confined {
