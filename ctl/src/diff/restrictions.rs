@@ -402,9 +402,17 @@ fn external_auth(auth: &ExternalAuth, facts: &mut Facts) {
     let question = format!("{service}{path}{}{}", protocol.unwrap_or_default(), rules.unwrap_or_default());
     facts.restriction(EXTERNAL_AUTH, question);
     let set_headers = auth_headers(auth);
-    let rest = AuthOptions { path: None, any_of: None, rules: Vec::new(), set_headers, ..(*auth.options).clone() };
+    let rest = AuthOptions {
+        path: None,
+        local: None,
+        any_of: None,
+        rules: Vec::new(),
+        set_headers,
+        ..(*auth.options).clone()
+    };
     let how = [
         ("host", Some(auth.host.clone())),
+        ("served by", auth.options.local.as_ref().map(Spell::spell)),
         ("method", auth.method.clone().filter(|method| method != "GET")),
         ("response headers", Some(text::names(&auth.headers))),
         ("sign-in", auth.sign_in.clone()),

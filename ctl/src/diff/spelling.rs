@@ -76,6 +76,14 @@ pub fn serialized(value: &Value) -> String {
     }
 }
 
+impl Spell for LocalHost {
+    fn spell(&self) -> String {
+        let LocalHost { namespaces } = self;
+        let owners = if namespaces.is_empty() { "any namespace".to_owned() } else { namespaces.join(" or ") };
+        format!("this Gateway, if a route in {owners} has that host")
+    }
+}
+
 spell_fields! {
     AuthCache { key, lifetimes }
     AuthOptions { path, tls, local, redirect, set_headers, variables, always_set_cookie, cache, any_of, rules, standard }
@@ -84,7 +92,6 @@ spell_fields! {
     Failover { on, tries, within }
     FailoverConditions { error, timeout, invalid_response, codes, non_idempotent }
     HealthCheck { path, host, statuses, interval, timeout, unhealthy_after, healthy_after }
-    LocalHost { namespaces }
     MirrorRequest { host, target, body }
     PortSettings { port, reads_proxy_header, sends_proxy_header }
     ProxyProtocol { from, optional }

@@ -222,9 +222,15 @@ impl<'c> Tracer<'c> {
             return facts;
         }
         facts.add(Aspect::Target, PATH, branch.target.clone());
-        headers(Aspect::RequestHeader, &branch.request_headers, &mut facts);
         let forwarding = self.config.table.gateway_traffic(gateway).and_then(|traffic| traffic.forwarding.as_ref());
         let client_only = forwarding.is_some_and(|it| it.hide_chain).then_some(&CLIENT_ONLY);
+        let mut request_headers = branch.request_headers.clone();
+        if let Some((_, client)) = client_only.filter(|_| branch.has_ingress_headers) {
+            // The chain is shortened before another header is set from it.
+            let values = request_headers.iter_mut().flat_map(|(_, values)| values);
+            values.for_each(|value| *value = value.replace("$http_x_forwarded_for", client));
+        }
+        headers(Aspect::RequestHeader, &request_headers, &mut facts);
         let implied = INGRESS_HEADERS.iter().chain(client_only).filter(|_| branch.has_ingress_headers);
         for (name, value) in implied.chain(branch.has_request_id.then_some(&REQUEST_ID)) {
             if branch.request_headers.iter().all(|(changed, _)| changed != name) {

@@ -372,6 +372,26 @@ fn variables_that_requests_leave_open_are_compared_by_name() {
 }
 
 #[test]
+fn a_header_that_starts_to_get_the_whole_forwarded_chain_is_a_change() {
+    let snippet = "proxy_set_header X-From $proxy_add_x_forwarded_for; proxy_set_header X-Forwarded-For $remote_addr;";
+    let with = |is_full: bool| {
+        let settings = format!(r#"use-forwarded-headers: "true", compute-full-forwarded-for: "{is_full}", hsts:"#);
+        yaml(
+            &(SHARED.replace("hsts:", &settings) + &OFFICE_INGRESS.replace("proxy_set_header X-Site office;", snippet)),
+        )
+    };
+    assert_eq!(first_change(&with(false), &with(true))[1], "x-from");
+}
+
+#[test]
+fn an_auth_url_with_a_host_is_described_in_plain_words() {
+    let with = |annotation: &str| OFFICE_INGRESS.replace("auth-realm: Office", annotation);
+    let (_, report) = report(&with("auth-realm: a"), &with("auth-url: 'https://login.test.example/check'"));
+    let expected = "served by this Gateway, if a route in default has that host";
+    assert!(report.to_string().contains(expected), "{report:#}");
+}
+
+#[test]
 fn a_host_that_moves_to_a_gateway_is_compared_with_its_routes() {
     let with = |host: &str, hosts: &str| {
         let ingress = format!(
