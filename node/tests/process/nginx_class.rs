@@ -420,6 +420,12 @@ fn redirects_variables_and_ingresses_without_a_class_work_as_in_ingress_nginx() 
         ingress("root", "/", "app", &["app-root: /home"]),
         ingress("api", "/api/", "app", &[]).replace("ImplementationSpecific", "Prefix"),
         ingress("office", "/office", "app", &[snippet]),
+        ingress(
+            "chain",
+            "/chain",
+            "app",
+            &["configuration-snippet: 'proxy_set_header X-From $http_x_original_forwarded_for;'"],
+        ),
         ingress("classless", "/classless", "next", &[]).replace("ingressClassName: ours, ", ""),
     ];
     let mut site = Site::start(174, "use-forwarded-headers: 'true'", "", objects.clone());
@@ -427,6 +433,8 @@ fn redirects_variables_and_ingresses_without_a_class_work_as_in_ingress_nginx() 
     assert_has(&site.get("/api?a=b", ""), &[" 301 ", "location: http://a.test/api/?a=b\r\n"]);
     assert_has(&site.get("/office", "x-forwarded-for: 192.0.2.4\r\n"), &["pod=app"]);
     assert_has(&site.get("/office", "x-forwarded-for: 192.0.2.5\r\n"), &[" 403 "]);
+    let chain = site.get("/chain", "x-forwarded-for: 192.0.2.4, 192.0.2.5\r\n");
+    assert_has(&chain, &["x-from: 192.0.2.4, 192.0.2.5\""]);
     assert_has(&site.get("/classless", ""), &["pod=app"]);
 
     site.class[0] = site.class[0].replacen("ours", "ours, annotations: {meshgate.dev/also-serves: '<none>'}", 1);

@@ -228,6 +228,9 @@ fn what_behaves_as_in_ingress_nginx_is_ready() {
         ingress["spec"]["rules"][0]["http"]["paths"][0]["path"] = path.into();
         ingress
     };
+    let with_header_from = |variable: &str| {
+        ingress("shop/a", &[("configuration-snippet", &format!("proxy_set_header X-From {variable};"))])
+    };
     let root = on_shared_host("shop/root", "/", &[]);
     let redirect = on_shared_host("shop/a", "/old", &[("permanent-redirect", "https://new.example/")]);
     let regex = on_shared_host("shop/a", "/api/v[12]", &[("use-regex", "true")]);
@@ -244,6 +247,9 @@ fn what_behaves_as_in_ingress_nginx_is_ready() {
             vec![ingress("shop/a", &[("configuration-snippet", "if ($http_x_forwarded_for) { return 403; }")])],
             "differs",
         ),
+        (vec![with_header_from("$http_x_forwarded_for")], "differs"),
+        (vec![with_header_from("$http_x_original_forwarded_for")], "ready"),
+        (vec![with_header_from("$proxy_add_x_forwarded_for")], "ready"),
     ];
     for (ingresses, verdict) in cases {
         let report = Place::new(&installation("", ingresses)).report("-f all.json");

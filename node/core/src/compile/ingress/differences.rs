@@ -89,20 +89,34 @@ impl Comparison<'_> {
         self.of_options().into_iter().for_each(|(name, message)| report(annotation(name), message));
         let snippets =
             [("configuration-snippet", &options.location_snippet), ("server-snippet", &options.server_snippet)];
+        let trust = if self.class.trusts_proxies {
+            ""
+        } else {
+            "; if a load balancer sets it, trust that with use-forwarded-headers or trustedProxies"
+        };
         for (name, statements) in snippets {
             let is_read = |header: &&str| statements.iter().any(|it| it.reads(&Variable::Header((*header).to_owned())));
             if let Some(header) = CORRECTED.into_iter().find(is_read) {
                 let message = format!(
-                    "$http_{} is the value that the pod gets, not the one that arrived; if a load balancer sets \
-                     it, trust that with use-forwarded-headers or trustedProxies",
+                    "unless a trusted proxy has sent that header, $http_{} is the value that the gateway sets for \
+                     the pod, and not the one that arrived{trust}",
                     header.replace('-', "_")
                 );
                 report(annotation(name), message);
             }
             if statements.iter().any(|it| it.any(&|it| self.misreads_chain(it))) {
-                let message = "unless a trusted proxy has sent that header, $http_x_forwarded_for in `if` and `set` is the \
-                               client's address; if a load balancer sets it, trust that with use-forwarded-headers or \
-                               trustedProxies, and test $remote_addr";
+                let message = format!(
+                    "unless a trusted proxy has sent that header, $http_x_forwarded_for in `if` and `set` is the \
+                     client's address, so test $remote_addr{trust}"
+                );
+                report(annotation(name), message);
+            }
+            let copies_chain =
+                |it: &Statement| matches!(it, Statement::Header(rule) if rule.value.reads_received_chain());
+            if statements.iter().any(|it| it.any(&copies_chain)) {
+                let message = "in a header, $http_x_forwarded_for is the X-Forwarded-For that the pod gets, and not the \
+                               one that arrived; use $remote_addr for the client's address, or \
+                               $http_x_original_forwarded_for for what a trusted proxy has sent";
                 report(annotation(name), message.to_owned());
             }
         }
