@@ -40,7 +40,7 @@ pub use client::ClientTask;
 pub use expected::RequiredAcks;
 pub use issue::{ISSUE, MAX_ISSUED, decode_issue, encode_issue};
 pub use observe::{DetailedWatchStream, MAX_WATCH_MESSAGE, TrafficSource, WatchStream};
-pub use rpc::MeshRpcClient;
+pub use rpc::{KeptConnection, MeshRpcClient};
 pub use server::ServerTask;
 pub use start::{Handles, ReplicaTask, Tasks, start, start_shared};
 #[cfg(feature = "fuzzing")]

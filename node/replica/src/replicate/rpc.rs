@@ -69,6 +69,10 @@ pub struct MeshRpcClient {
     pub(super) dialer: Arc<dyn Dialer>,
 }
 
+/// The connection of a forwarded call, which saves the next call a TLS handshake. Dropping it closes the connection.
+#[derive(Debug, Default)]
+pub struct KeptConnection(Option<(NodeName, SocketAddr, MeshClient<Channel>)>);
+
 impl MeshRpcClient {
     /// Creates a client that connects through `dialer`.
     pub fn new(dialer: Arc<dyn Dialer>) -> Self {
@@ -123,10 +127,41 @@ impl MeshRpcClient {
         body: Bytes,
         within: Duration,
     ) -> Result<Bytes, ForwardError> {
+        self.forward_on(&mut KeptConnection::default(), (node, addr), method, body, within).await
+    }
+
+    /// Like [`MeshRpcClient::forward`], but leaves the connection in `kept` after a success. If a call fails on a kept
+    /// connection, it is repeated on a new one.
+    ///
+    /// # Errors
+    /// The peer returned an error, or did not respond in time. Retrying is safe.
+    pub async fn forward_on(
+        &self,
+        kept: &mut KeptConnection,
+        (node, addr): (&NodeName, SocketAddr),
+        method: &str,
+        body: Bytes,
+        within: Duration,
+    ) -> Result<Bytes, ForwardError> {
+        let request = pb::ForwardRequest { method: method.to_owned(), body };
         let call = async {
-            let mut client = connect(self.dialer.as_ref(), node, addr).await.map_err(unreachable(node))?;
-            let request = pb::ForwardRequest { method: method.to_owned(), body };
-            Ok(client.forward(request).await.map_err(from_status)?.into_inner().body)
+            let mut open = kept.0.take().filter(|(to, at, _)| to == node && *at == addr).map(|(.., client)| client);
+            loop {
+                let is_new = open.is_none();
+                let mut client = match open.take() {
+                    Some(client) => client,
+                    None => connect(self.dialer.as_ref(), node, addr).await.map_err(unreachable(node))?,
+                };
+                match client.forward(request.clone()).await {
+                    Ok(response) => {
+                        kept.0 = Some((node.clone(), addr, client));
+                        return Ok(response.into_inner().body);
+                    }
+                    Err(status) if is_new => return Err(from_status(status)),
+                    // Another process may have taken over the peer's address.
+                    Err(_) => {}
+                }
+            }
         };
         timeout(within, call).await.unwrap_or(Err(ForwardError::Timeout))
     }

@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use meshgate_core::snapshot::{Sandbox, feature};
 use meshgate_dataplane::proxy::TableCheck;
 use meshgate_replica::gossip::Member;
+use meshgate_replica::replicate::KeptConnection;
 use meshgate_replica::replicate::new_pods::{CURRENT_HEAD, CurrentHead, LIST_SANDBOXES, SandboxList, decode};
 use tokio::time::{sleep, timeout};
 use tracing::debug;
@@ -18,6 +19,8 @@ use super::client::{CALL_TIMEOUT, Client};
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// How many checks may follow each other without a pause, after a quiet time.
 const CHECK_BURST: u32 = 100;
+/// How long the connection to the leader stays open after a check.
+const CONNECTION_IDLE: Duration = Duration::from_secs(10);
 /// The pause after other gateways were asked.
 const LEADERLESS_PAUSE: Duration = Duration::from_millis(250);
 /// The most gateways that are asked at once in place of the leader.
@@ -27,10 +30,15 @@ pub(super) async fn run(client: &Client) {
     let unknown = &client.proxy.unknown_addresses;
     // When the checks so far would have ended, at one in each interval.
     let mut paced_until = Instant::now();
+    let mut connection = KeptConnection::default();
     loop {
-        unknown.check_wanted().await;
+        if timeout(CONNECTION_IDLE, unknown.check_wanted()).await.is_err() {
+            connection = KeptConnection::default();
+            unknown.check_wanted().await;
+        }
         let began = Instant::now();
-        match client.call_leader(CURRENT_HEAD, client.circumstances().to_bytes()).await.and_then(decode) {
+        let response = client.call_leader_on(&mut connection, CURRENT_HEAD, client.circumstances().to_bytes()).await;
+        match response.and_then(decode) {
             Ok(current @ CurrentHead { is_complete, .. }) => {
                 let has_head = timeout(CALL_TIMEOUT, client.reach(current.head())).await.is_ok();
                 unknown

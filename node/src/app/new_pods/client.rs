@@ -10,7 +10,7 @@ use meshgate_dataplane::proxy::ProxyContext;
 use meshgate_identity::InstanceId;
 use meshgate_replica::gossip::{Member, Members};
 use meshgate_replica::replicate::new_pods::Circumstances;
-use meshgate_replica::replicate::{Applied, ForwardError, MeshRpcClient};
+use meshgate_replica::replicate::{Applied, ForwardError, KeptConnection, MeshRpcClient};
 use tokio::sync::watch;
 
 /// Timeout of one call, besides the time that the leader's pace of commits adds.
@@ -28,10 +28,20 @@ pub(in crate::app) struct Client {
 
 impl Client {
     pub(super) async fn call_leader(&self, method: &str, body: Bytes) -> Result<Bytes, ForwardError> {
+        self.call_leader_on(&mut KeptConnection::default(), method, body).await
+    }
+
+    pub(super) async fn call_leader_on(
+        &self,
+        kept: &mut KeptConnection,
+        method: &str,
+        body: Bytes,
+    ) -> Result<Bytes, ForwardError> {
         let members = self.members.borrow().clone();
         let leader = members.leader().and_then(|claim| members.node(&claim.node));
         let leader = leader.ok_or_else(|| ForwardError::Unavailable("no leader is known".to_owned()))?;
-        self.caller.forward(&leader.facts.node, leader.facts.sync, method, body, CALL_TIMEOUT + self.pace_delay()).await
+        let to = (&leader.facts.node, leader.facts.sync);
+        self.caller.forward_on(kept, to, method, body, CALL_TIMEOUT + self.pace_delay()).await
     }
 
     /// Lists the addresses outside the mesh that this gateway uses, for a call to the leader.
