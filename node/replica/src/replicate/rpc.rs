@@ -127,7 +127,8 @@ impl MeshRpcClient {
         body: Bytes,
         within: Duration,
     ) -> Result<Bytes, ForwardError> {
-        self.forward_on(&mut KeptConnection::default(), (node, addr), method, body, within).await
+        let request = pb::ForwardRequest { method: method.to_owned(), body };
+        self.forward_on(&mut KeptConnection::default(), node, addr, request, within).await
     }
 
     /// Like [`MeshRpcClient::forward`], but leaves the connection in `kept` after a success. If a call fails on a kept
@@ -138,12 +139,11 @@ impl MeshRpcClient {
     pub async fn forward_on(
         &self,
         kept: &mut KeptConnection,
-        (node, addr): (&NodeName, SocketAddr),
-        method: &str,
-        body: Bytes,
+        node: &NodeName,
+        addr: SocketAddr,
+        request: pb::ForwardRequest,
         within: Duration,
     ) -> Result<Bytes, ForwardError> {
-        let request = pb::ForwardRequest { method: method.to_owned(), body };
         let call = async {
             let mut open = kept.0.take().filter(|(to, at, _)| to == node && *at == addr).map(|(.., client)| client);
             loop {

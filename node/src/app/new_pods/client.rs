@@ -8,6 +8,7 @@ use meshgate_core::replica::commit_interval;
 use meshgate_core::snapshot::SnapshotId;
 use meshgate_dataplane::proxy::ProxyContext;
 use meshgate_identity::InstanceId;
+use meshgate_proto::replication::ForwardRequest;
 use meshgate_replica::gossip::{Member, Members};
 use meshgate_replica::replicate::new_pods::Circumstances;
 use meshgate_replica::replicate::{Applied, ForwardError, KeptConnection, MeshRpcClient};
@@ -40,8 +41,9 @@ impl Client {
         let members = self.members.borrow().clone();
         let leader = members.leader().and_then(|claim| members.node(&claim.node));
         let leader = leader.ok_or_else(|| ForwardError::Unavailable("no leader is known".to_owned()))?;
-        let to = (&leader.facts.node, leader.facts.sync);
-        self.caller.forward_on(kept, to, method, body, CALL_TIMEOUT + self.pace_delay()).await
+        let request = ForwardRequest { method: method.to_owned(), body };
+        let within = CALL_TIMEOUT + self.pace_delay();
+        self.caller.forward_on(kept, &leader.facts.node, leader.facts.sync, request, within).await
     }
 
     /// Lists the addresses outside the mesh that this gateway uses, for a call to the leader.
