@@ -30,7 +30,7 @@ pub use election::{
 };
 pub use follow::{Follow, SILENCE_TIMEOUT, STALL_TIMEOUT, SourceDecision, Sources, SyncEnd, SyncStep};
 pub use outside_addresses::{MAX_OUTSIDE_ADDRESSES, OutsideList, OutsideLists};
-pub use pace::{CommitPace, commit_interval};
+pub use pace::{CommitPace, TokenBucket, commit_interval};
 pub use quarantine::{CrashOutcome, ResourceFingerprint, Suspects};
 pub use relays::{DEFAULT_RELAYS, Joined, MAX_RELAYED, Relays};
 pub use serve::{FollowerState, MAX_SNAPSHOTS, MAX_WAITING, Serve, SlotDecision, SnapshotSlots};

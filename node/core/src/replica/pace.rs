@@ -16,11 +16,30 @@ pub fn commit_interval(peers: usize) -> Duration {
     INTERVAL_EACH.saturating_mul(u32::try_from(peers).unwrap_or(u32::MAX)).min(MAX_INTERVAL)
 }
 
-/// Limits the rate of a leader's commits, as a token bucket.
+/// Allows events at a mean interval, and a burst of them after a quiet time.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct CommitPace {
+pub struct TokenBucket {
     /// The time at which the bucket is full again.
     full_at: Option<Instant>,
+}
+
+impl TokenBucket {
+    /// Records an event.
+    pub fn take(&mut self, interval: Duration, now: Instant) {
+        self.full_at = Some(self.full_at.map_or(now, |at| at.max(now)) + interval);
+    }
+
+    /// How long the next event must wait, if `burst` of them may follow each other.
+    pub fn pause(&self, interval: Duration, burst: u32, now: Instant) -> Duration {
+        let until_full = self.full_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
+        until_full.saturating_sub(interval * burst.saturating_sub(1))
+    }
+}
+
+/// Limits the rate of a leader's commits.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct CommitPace {
+    bucket: TokenBucket,
     interval: Duration,
     /// When the mesh was last large enough for `interval`.
     confirmed_at: Option<Instant>,
@@ -33,7 +52,7 @@ impl CommitPace {
         if interval >= self.interval || self.confirmed_at.is_none_or(|at| now >= at + SHRINK_DELAY) {
             (self.interval, self.confirmed_at) = (interval, Some(now));
         }
-        self.full_at = Some(self.full_at.map_or(now, |at| at.max(now)) + self.interval);
+        self.bucket.take(self.interval, now);
     }
 
     /// The average time between two commits, at the least, as of the last commit.
@@ -43,8 +62,7 @@ impl CommitPace {
 
     /// How long the next commit must wait.
     pub fn pause(&self, now: Instant) -> Duration {
-        let until_full = self.full_at.map_or(Duration::ZERO, |at| at.saturating_duration_since(now));
-        until_full.saturating_sub(self.interval * (BURST - 1))
+        self.bucket.pause(self.interval, BURST, now)
     }
 }
 

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
+use meshgate_core::replica::TokenBucket;
 use meshgate_core::snapshot::{Sandbox, feature};
 use meshgate_dataplane::proxy::TableCheck;
 use meshgate_replica::gossip::Member;
@@ -28,8 +29,7 @@ const MAX_ASKED_PEERS: usize = 32;
 
 pub(super) async fn run(client: &Client) {
     let unknown = &client.proxy.unknown_addresses;
-    // When the checks so far would have ended, at one in each interval.
-    let mut paced_until = Instant::now();
+    let mut pace = TokenBucket::default();
     let mut connection = KeptConnection::default();
     loop {
         if timeout(CONNECTION_IDLE, unknown.check_wanted()).await.is_err() {
@@ -43,9 +43,10 @@ pub(super) async fn run(client: &Client) {
                 let has_head = timeout(CALL_TIMEOUT, client.reach(current.head())).await.is_ok();
                 unknown
                     .checked(began, if has_head && is_complete { TableCheck::Current } else { TableCheck::Incomplete });
-                paced_until = paced_until.max(began) + CHECK_INTERVAL;
-                let ahead = paced_until.saturating_duration_since(Instant::now());
-                if let Some(pause) = ahead.checked_sub(CHECK_INTERVAL * CHECK_BURST) {
+                pace.take(CHECK_INTERVAL, began);
+                let pause = pace.pause(CHECK_INTERVAL, CHECK_BURST, Instant::now());
+                // Even an empty sleep waits for the next tick of the timer.
+                if !pause.is_zero() {
                     sleep(pause).await;
                 }
             }

@@ -7,13 +7,21 @@ mod harness;
 mod liars;
 mod relays;
 
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, Mutex};
+
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use meshgate_core::snapshot::{
     Certificate, Gateway, GatewayAddress, HostPattern, Key, Kind, Listener, Protocol, Resource, SnapshotId,
 };
 use meshgate_core::table::HeldResource;
+use meshgate_identity::NodeName;
 use meshgate_proto::replication as pb;
-use meshgate_replica::replicate::{BindError, ForwardError, LiveReport, MeshRpcClient, Origin};
+use meshgate_replica::replicate::{
+    BindError, BoxedIo, Dialer, ForwardError, KeptConnection, LiveReport, MeshRpcClient, Origin,
+};
 use meshgate_wire::LeafChange;
 use tempfile::tempdir;
 
@@ -355,6 +363,35 @@ async fn keys_and_forwarded_calls() {
     peer.stop().await;
     let gone = caller.forward(&node, address, "echo", body, WAIT).await;
     assert!(matches!(gone, Err(ForwardError::Unavailable(_))), "{gone:?}");
+}
+
+/// Counts its connections, and leads each to the address that it has at that time.
+struct MovingDialer(Mutex<(SocketAddr, usize)>);
+
+impl Dialer for MovingDialer {
+    fn dial(&self, node: &NodeName, _: SocketAddr) -> BoxFuture<'static, io::Result<BoxedIo>> {
+        let (address, count) = &mut *self.0.lock().unwrap();
+        *count += 1;
+        dialer("b").dial(node, *address)
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_kept_connection_is_reused_until_its_process_ends() {
+    let dirs = [tempdir().unwrap(), tempdir().unwrap()];
+    let (first, second) = (Peer::start("a", dirs[0].path()).await, Peer::start("a", dirs[1].path()).await);
+    let (node, address) = (first.node.clone(), first.address);
+    let moving = Arc::new(MovingDialer(Mutex::new((address, 0))));
+    let (caller, mut kept) = (MeshRpcClient::new(Arc::clone(&moving) as Arc<dyn Dialer>), KeptConnection::default());
+    let mut dials_after_call = async || {
+        let request = pb::ForwardRequest { method: "echo".to_owned(), body: Bytes::from_static(b"hello") };
+        assert_eq!(caller.forward_on(&mut kept, &node, address, request, WAIT).await.unwrap(), "b: hello");
+        moving.0.lock().unwrap().1
+    };
+    assert_eq!([dials_after_call().await, dials_after_call().await], [1, 1]);
+    moving.0.lock().unwrap().0 = second.address;
+    first.stop().await;
+    assert_eq!([dials_after_call().await, dials_after_call().await], [2, 2]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
