@@ -44,7 +44,7 @@ pub struct Args {
 /// The condition to wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Condition {
-    /// Every peer serves the object
+    /// Every reachable peer serves the object; an EgressPolicy needs the unreachable ones too
     Live,
     /// No peer serves the object any more
     #[value(alias = "delete")]

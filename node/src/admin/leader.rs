@@ -169,7 +169,7 @@ impl LeaderService {
         if done {
             let (nodes, members) = (self.leader.nodes().borrow().clone(), self.members.borrow().clone());
             let uncounted = self.followers.read(|all| target.uncounted(all, &members, nodes.as_deref()));
-            target.report_uncounted(uncounted, &mut response);
+            target.report_uncounted(uncounted, request.deleted, &mut response);
         }
         if let Some(reasons) = target.not_bound(&expected) {
             response.result = "rejected".to_owned();

@@ -116,11 +116,11 @@ impl WaitTarget {
 
     /// Adds the [uncounted](Self::uncounted) gateways to a successful response. An EgressPolicy is not live without them,
     /// because their pods keep running unchecked.
-    pub(super) fn report_uncounted(&self, mut names: Vec<String>, response: &mut pb::WaitResponse) {
+    pub(super) fn report_uncounted(&self, mut names: Vec<String>, is_deleted: bool, response: &mut pb::WaitResponse) {
         if names.is_empty() {
             return;
         }
-        if matches!(&self.scope, Scope::Resource(key) if key.kind == Kind::EGRESS_POLICY) {
+        if !is_deleted && matches!(&self.scope, Scope::Resource(key) if key.kind == Kind::EGRESS_POLICY) {
             response.result = "timeout".to_owned();
             response.expected += count(names.len());
             response.reasons.push("the pods on a node whose peer is unreachable may lack the policy".to_owned());
@@ -225,9 +225,15 @@ mod tests {
         let members = Members::of(vec![member("a", true), member("b", false), member("c", false)]);
         let uncounted = |nodes| target(Scope::Everything).uncounted(&followers, &members, nodes);
         let mut response = pb::WaitResponse::default();
-        target(Scope::Everything).report_uncounted(uncounted(None), &mut response);
+        target(Scope::Everything).report_uncounted(uncounted(None), false, &mut response);
         assert_eq!(response.reasons, ["unreachable peers are not counted: c"]);
         assert!(uncounted(Some(&BTreeSet::new())).is_empty(), "its Node was deleted");
+        for (is_deleted, result) in [(false, "timeout"), (true, "live")] {
+            let mut response = pb::WaitResponse { result: "live".to_owned(), ..pb::WaitResponse::default() };
+            let policy = target(Scope::Resource(Key::new(Kind::EGRESS_POLICY, "shop", "cart")));
+            policy.report_uncounted(uncounted(None), is_deleted, &mut response);
+            assert_eq!(response.result, result);
+        }
     }
 
     #[test]
