@@ -6,7 +6,7 @@ use meshgate_api::translation::translate;
 use meshgate_core::compile::AmbientMode;
 use meshgate_core::object::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::Transport::{Tcp, Udp};
-use meshgate_core::snapshot::{Labels, Transport};
+use meshgate_core::snapshot::{Key, Kind, Labels, Transport};
 use meshgate_core::table::{EgressMode, OutsideDestination};
 use serde_json::{Value, json};
 
@@ -183,6 +183,25 @@ fn pods_whose_capabilities_get_past_the_rules_are_named() {
         cart["spec"]["initContainers"] = json!([{"name": "setup", "securityContext": security}]);
         mesh.put(&[cart]);
         assert_eq!(mesh.codes(), Vec::from_iter(is_named.then_some("MG0367")), "{security}");
+    }
+}
+
+#[test]
+fn a_change_that_was_undone_still_counts_for_the_pods_of_its_namespace() {
+    let (narrow, wide) = (for_cart("one", json!([])), for_cart("one", json!([{"hosts": ["api.example"]}])));
+    let (cart, mut relabeled) = (pod("shop", "cart", "10.0.0.2"), pod("shop", "cart", "10.0.0.2"));
+    relabeled["metadata"]["labels"]["app"] = "till".into();
+    let mut elsewhere = wide.clone();
+    elsewhere["metadata"]["namespace"] = "bank".into();
+    let mut mesh = Mesh::of(&[narrow.clone(), cart.clone()]);
+    let key = Key::new(Kind::Workload, "shop", "cart");
+    let other_pod = pod("shop", "other", "10.0.0.77");
+    for (changes, is_same) in [([elsewhere, other_pod], true), ([wide, narrow], false), ([relabeled, cart], false)] {
+        let before = mesh.table.clone();
+        for change in &changes {
+            mesh.put(std::slice::from_ref(change));
+        }
+        assert_eq!(mesh.table.has_egress_of(&before, &key), is_same, "{changes:?}");
     }
 }
 

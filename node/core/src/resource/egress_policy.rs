@@ -31,14 +31,6 @@ pub struct EgressRule {
 }
 
 impl EgressRule {
-    /// Whether it has each entry of another rule, and so allows at least as much.
-    pub fn includes(&self, other: &EgressRule) -> bool {
-        let has_ports = !other.ports.is_empty() && other.ports.iter().all(|ports| self.ports.contains(ports));
-        (self.ports.is_empty() || has_ports)
-            && other.hosts.iter().all(|host| self.hosts.contains(host))
-            && other.networks.iter().all(|network| self.networks.contains(network))
-    }
-
     /// Whether it lists a host, which is in lower case and has no trailing dot.
     pub(crate) fn has_host(&self, host: &str) -> bool {
         self.hosts.iter().any(|pattern| covers_host(pattern, host))

@@ -11,7 +11,7 @@ use super::Table;
 use super::ambient::api_server;
 use super::capture_plan::DNS_PORT;
 use super::shared::SharedMap;
-use crate::resource::{EgressPolicy, EgressRule};
+use crate::resource::EgressPolicy;
 use crate::snapshot::{Key, Labels, Transport};
 
 /// The policies of one namespace.
@@ -136,11 +136,6 @@ impl PodEgress<'_> {
         self.mode
     }
 
-    /// The rules of all policies.
-    pub fn rules(&self) -> impl Iterator<Item = &EgressRule> {
-        self.policies.iter().flat_map(|(_, policy)| &policy.allow)
-    }
-
     /// Decides about a connection or flow.
     pub fn authorize(&self, to: &OutsideDestination) -> EgressRuling {
         let ruling = |verdict, policy, host: Option<&Arc<str>>| EgressRuling {
@@ -189,6 +184,16 @@ impl Table {
     /// Whether the EgressPolicies have not changed between two tables of which one was derived from the other.
     pub fn has_egress_policies_of(&self, other: &Table) -> bool {
         self.mesh.egress.0.same(&other.mesh.egress.0)
+    }
+
+    /// Whether neither a pod nor the EgressPolicies of its namespace have changed between two tables of which one was
+    /// derived from the other. A change that was undone in between counts.
+    pub fn has_egress_of(&self, other: &Table, pod: &Key) -> bool {
+        let [ours, theirs] = [self, other].map(|table| {
+            let workload = table.mesh.workloads.get(pod).map(|(_, workload)| std::ptr::from_ref(workload));
+            (workload, table.mesh.egress.0.get(&pod.namespace).map(Arc::as_ptr))
+        });
+        ours == theirs
     }
 
     /// Whether a destination is a pod's or a Service's, so that EgressPolicies do not apply to it.

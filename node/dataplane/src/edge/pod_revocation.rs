@@ -10,7 +10,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meshgate_ambient::peer::CapturedPod;
-use meshgate_core::resource::EgressRule;
 use meshgate_core::snapshot::{Key, SnapshotId, Transport};
 use meshgate_core::table::{EgressMode, Table};
 use tokio::sync::watch;
@@ -28,10 +27,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 /// A pod with an enforced policy.
 struct Confined {
     pod: Arc<CapturedPod>,
-    /// What its policies allow.
-    rules: Vec<EgressRule>,
-    /// Whether this process has seen one of its rules go or shrink.
-    has_lost_rule: bool,
     checks_left: u8,
     next_check: Instant,
 }
@@ -40,18 +35,24 @@ struct Confined {
 pub(super) async fn run(context: Arc<ProxyContext>, mut table_changed: watch::Receiver<SnapshotId>) -> Infallible {
     let (mut listeners, mut pods_changed) = (context.pods.listeners(), context.pods.changes());
     let mut confined = HashMap::<Key, Confined>::new();
+    // The table of the last look, while a pod is confined.
+    let mut previous = None::<Arc<Table>>;
     loop {
         let table = context.table.load_full();
         let mut earlier = std::mem::take(&mut confined);
         let has_policies = table.has_egress_policies();
         if has_policies {
             let served = Arc::clone(&listeners.borrow_and_update());
-            for pod in served.iter().map(|it| &it.pod).filter(|pod| context.pods.enforces_egress(&pod.key)) {
-                let known = earlier.remove(&pod.key).filter(|known| Arc::ptr_eq(&known.pod, pod));
-                confined.extend(Confined::of(pod, &table, known).map(|now| (pod.key.clone(), now)));
+            let pods = served.iter().map(|it| &it.pod);
+            for pod in pods.filter(|pod| context.pods.enforces_egress(&pod.key) && is_confined(pod, &table)) {
+                let is_unchanged = previous.as_ref().is_some_and(|previous| table.has_egress_of(previous, &pod.key));
+                let known = earlier.remove(&pod.key).filter(|known| is_unchanged && Arc::ptr_eq(&known.pod, pod));
+                let unchecked = || Confined { pod: Arc::clone(pod), checks_left: CHECKS, next_check: Instant::now() };
+                confined.insert(pod.key.clone(), known.unwrap_or_else(unchecked));
             }
         }
-        drop((table, earlier));
+        previous = Some(table).filter(|_| !confined.is_empty());
+        drop(earlier);
         for pod in confined.values_mut().filter(|pod| pod.checks_left > 0 && pod.next_check <= Instant::now()) {
             pod.check(&context).await;
         }
@@ -67,30 +68,15 @@ pub(super) async fn run(context: Arc<ProxyContext>, mut table_changed: watch::Re
     }
 }
 
-impl Confined {
-    /// Returns `None` unless the table has an enforced policy for the pod.
-    fn of(pod: &Arc<CapturedPod>, table: &Table, known: Option<Confined>) -> Option<Confined> {
-        let (_, workload) = table.workload(*pod.addresses.first()?).filter(|(key, _)| **key == pod.key)?;
-        let policies = table.egress_of(&pod.key.namespace, &workload.labels)?;
-        if policies.mode() != EgressMode::Enforce {
-            return None;
-        }
-        let rules = || policies.rules().cloned().collect();
-        Some(match known {
-            Some(known) if policies.rules().eq(&known.rules) => known,
-            Some(known) if known.rules.iter().all(|rule| policies.rules().any(|it| it.includes(rule))) => {
-                Confined { rules: rules(), ..known }
-            }
-            _ => Confined {
-                pod: Arc::clone(pod),
-                rules: rules(),
-                has_lost_rule: known.is_some(),
-                checks_left: CHECKS,
-                next_check: Instant::now(),
-            },
-        })
-    }
+/// Whether the table has an enforced policy for the pod.
+fn is_confined(pod: &CapturedPod, table: &Table) -> bool {
+    let workload = pod.addresses.first().and_then(|address| table.workload(*address));
+    let policies =
+        workload.filter(|(key, _)| **key == pod.key).and_then(|(key, it)| table.egress_of(&key.namespace, &it.labels));
+    policies.is_some_and(|policies| policies.mode() == EgressMode::Enforce)
+}
 
+impl Confined {
     async fn check(&mut self, context: &ProxyContext) {
         // A stored table may lack a rule that the previous process had.
         if !context.unknown_addresses.is_starting(std::time::Instant::now()) {
@@ -111,17 +97,12 @@ impl Confined {
         let destinations = self.end_connections(BTreeSet::new()).await?;
         let (pod, table) = (&self.pod, context.table.load_full());
         pod.lookups().catch_up();
-        // Without this, an upgrade would end an allowed connection whose lookup is no longer recorded.
-        let spares_unnamed = !self.has_lost_rule && pod.lookups().may_have_evicted();
         let (mut denied, mut is_complete) = (BTreeSet::new(), true);
         for to in destinations {
             let Some(&client) = pod.addresses.iter().find(|own| own.is_ipv4() == to.is_ipv4()) else { continue };
             let egress = Dialled { client, to, transport: Transport::Tcp }.egress_in(context, &table, pod);
             is_complete &= egress != Egress::Unknown;
-            if let Egress::Ruled(ruling) = &egress
-                && !egress.permits()
-                && (ruling.host.is_some() || !spares_unnamed)
-            {
+            if egress != Egress::Unknown && !egress.permits() {
                 denied.insert(to);
             }
         }
