@@ -223,7 +223,8 @@ mod tests {
     fn a_dead_gateway_is_named_unless_it_has_the_change() {
         let followers = [follower("a", 1, true, HEAD), follower("b", 1, false, HEAD)].into();
         let members = Members::of(vec![member("a", true), member("b", false), member("c", false)]);
-        let uncounted = |nodes| target(Scope::Everything).uncounted(&followers, &members, nodes);
+        let uncounted =
+            |nodes: Option<&BTreeSet<String>>| target(Scope::Everything).uncounted(&followers, &members, nodes);
         let mut response = pb::WaitResponse::default();
         target(Scope::Everything).report_uncounted(uncounted(None), false, &mut response);
         assert_eq!(response.reasons, ["unreachable peers are not counted: c"]);
