@@ -24,6 +24,8 @@ pub(super) enum Entry {
     Segment(Segment),
     /// Replaces all connections.
     Streams(Streams),
+    /// The oldest records were evicted.
+    Eviction,
 }
 
 #[derive(Debug)]

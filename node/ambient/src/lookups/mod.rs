@@ -24,7 +24,7 @@ use parking_lot::Mutex;
 use rustix::io::Errno;
 
 use self::journal::{Entry, Journal};
-use self::records::Records;
+use self::records::{MAX_RECORDS, Records};
 use self::response::{Answer, Ignored};
 use self::streams::{Flag, Segment, Streams};
 use crate::network::{DnsPacket, Logged, PacketQueue};
@@ -131,11 +131,6 @@ impl Lookups {
         self.state.lock().records.hosts_of(address)
     }
 
-    /// Whether the pod has looked up so many addresses that some may no longer be recorded.
-    pub fn may_have_evicted(&self) -> bool {
-        self.state.lock().records.may_have_evicted()
-    }
-
     /// Notes that the pod has dialled an address of a host, so that the record is not evicted.
     pub fn renew(&self, address: IpAddr, host: &str) {
         let mut state = self.state.lock();
@@ -145,19 +140,20 @@ impl Lookups {
         }
     }
 
-    /// Whether so many addresses were looked up that those of open connections must be renewed. If so,
-    /// [`Lookups::end_renewal`] must follow.
-    pub(crate) fn begin_renewal(&self) -> bool {
-        self.state.lock().records.begin_renewal()
+    /// Whether records should be evicted with [`Lookups::make_room`].
+    pub(crate) fn is_full(&self) -> bool {
+        self.state.lock().records.is_full()
     }
 
-    /// Renews the listed hosts of the addresses that the pod is connected to.
-    pub(crate) fn end_renewal(&self, in_use: impl Iterator<Item = IpAddr>) {
+    /// Evicts the oldest records, except those of the addresses that the pod is connected to.
+    pub(crate) fn make_room(&self, in_use: impl Iterator<Item = IpAddr>) {
         for address in in_use {
-            let listed = self.hosts_of(address).into_iter().rev().filter(|host| self.is_listed(host));
-            listed.for_each(|host| self.renew(address, &host));
+            // The latest name counts too, because a policy may list it later.
+            let hosts = self.hosts_of(address).into_iter().enumerate().rev();
+            let kept = hosts.filter(|(age, host)| *age == 0 || self.is_listed(host));
+            kept.for_each(|(_, host)| self.renew(address, &host));
         }
-        self.state.lock().records.end_renewal();
+        self.state.lock().record(Entry::Eviction, &|host| self.is_listed(host), &|_| {});
     }
 
     /// Takes in what the node's other processes have recorded.
@@ -242,6 +238,7 @@ impl State {
     fn apply(&mut self, entry: &Entry, is_listed: &dyn Fn(&str) -> bool, ignore: &dyn Fn(Ignored)) -> bool {
         match entry {
             Entry::Answer(answer) => return self.records.add(answer, is_listed),
+            Entry::Eviction => self.records.evict(MAX_RECORDS, is_listed),
             Entry::Streams(streams) => self.streams.clone_from(streams),
             Entry::Segment(segment) => {
                 let progress = self.streams.push(segment.clone());

@@ -8,30 +8,25 @@ use std::sync::Arc;
 
 use super::response::Answer;
 
-/// The most pairs of an address and a host.
+/// The pairs of an address and a host at which some are evicted, once the pod's open connections are known.
 pub(super) const MAX_RECORDS: usize = 4096;
 
-/// How many records are evicted at a time, so that a lookup rarely sorts them.
+/// The pairs at which some are evicted in any case. It is reached only while the helper does not list the connections.
+pub(super) const HARD_LIMIT: usize = 4 * MAX_RECORDS;
+
+/// How many records below a limit an eviction goes, so that a lookup rarely sorts them.
 const EVICTED: usize = MAX_RECORDS / 8;
 
 /// A use renews a record only once this many others have come after it, because each renewal is written to the journal.
 const RENEWED_AFTER: u64 = MAX_RECORDS as u64 / 4;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Records {
     /// The hosts of each address, the latest lookup last.
     by_address: HashMap<IpAddr, Vec<Record>>,
     count: usize,
     /// Counts the records that were added or renewed.
     clock: u64,
-    /// The clock when the addresses of open connections were last renewed. `None` while that is under way.
-    in_use_renewed: Option<u64>,
-}
-
-impl Default for Records {
-    fn default() -> Self {
-        Records { by_address: HashMap::new(), count: 0, clock: 0, in_use_renewed: Some(0) }
-    }
 }
 
 #[derive(Debug)]
@@ -46,8 +41,8 @@ impl Records {
         let before = self.clock;
         for host in answer.hosts.iter().map(|host| Arc::<str>::from(host.as_str())) {
             for address in &answer.addresses {
-                if self.count >= MAX_RECORDS {
-                    self.evict(is_listed);
+                if self.count >= HARD_LIMIT {
+                    self.evict(HARD_LIMIT, is_listed);
                 }
                 let records = self.by_address.entry(*address).or_default();
                 let known = records.iter().position(|record| record.host == host).map(|at| records.remove(at));
@@ -66,19 +61,8 @@ impl Records {
         self.by_address.get(&address).into_iter().flatten().rev().map(|record| Arc::clone(&record.host)).collect()
     }
 
-    /// Whether the addresses of open connections must be renewed now. If so, [`Records::end_renewal`] must follow.
-    pub(super) fn begin_renewal(&mut self) -> bool {
-        let is_filling = self.count >= MAX_RECORDS / 2;
-        self.in_use_renewed.take_if(|at| is_filling && self.clock - *at >= RENEWED_AFTER).is_some()
-    }
-
-    pub(super) fn end_renewal(&mut self) {
-        self.in_use_renewed = Some(self.clock);
-    }
-
-    /// Whether there are as many records as an eviction leaves.
-    pub(super) fn may_have_evicted(&self) -> bool {
-        self.count >= MAX_RECORDS - EVICTED
+    pub(super) fn is_full(&self) -> bool {
+        self.count >= MAX_RECORDS
     }
 
     /// Whether [`Records::add`] would renew this record.
@@ -100,13 +84,15 @@ impl Records {
         self.by_address.iter().flat_map(|(address, records)| records.iter().map(|record| (*address, record)))
     }
 
-    fn evict(&mut self, is_listed: &dyn Fn(&str) -> bool) {
+    /// Makes room below `limit`.
+    pub(super) fn evict(&mut self, limit: usize, is_listed: &dyn Fn(&str) -> bool) {
+        let Some(surplus) = self.count.checked_sub(limit - EVICTED) else { return };
         let mut listed = HashMap::new();
         let mut rank = |record: &Record| {
             (*listed.entry(Arc::clone(&record.host)).or_insert_with(|| is_listed(&record.host)), record.renewed)
         };
         let mut ranks = Vec::from_iter(self.all().map(|(_, record)| rank(record)));
-        let (_, &mut lowest_kept, _) = ranks.select_nth_unstable(EVICTED);
+        let (_, &mut lowest_kept, _) = ranks.select_nth_unstable(surplus);
         self.by_address.retain(|_, records| {
             records.retain(|record| rank(record) >= lowest_kept);
             !records.is_empty()

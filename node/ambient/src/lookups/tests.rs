@@ -11,7 +11,7 @@ use hickory_proto::rr::{Name, RData, Record, RecordType};
 use meshgate_core::resource::{EgressPolicy, EgressRule, Resource};
 use meshgate_core::snapshot::{Kind, SnapshotId};
 
-use super::records::MAX_RECORDS;
+use super::records::{HARD_LIMIT, MAX_RECORDS};
 use super::response::MAX_ADDRESSES;
 use super::*;
 
@@ -74,6 +74,9 @@ impl Process {
 
     fn datagram(&self, asked: &str, answers: impl IntoIterator<Item = Record>) {
         self.packet(None, &response(name(asked), answers));
+        if self.lookups.is_full() {
+            self.lookups.make_room(std::iter::empty());
+        }
     }
 
     /// The SYN has the sequence number 0.
@@ -193,6 +196,21 @@ fn a_record_that_is_dialled_or_looked_up_again_outlasts_later_ones_also_after_a_
         assert_eq!([process.hosts(0), process.hosts(1)], [["listed.example"]; 2]);
         assert_eq!(process.hosts(2), NOTHING);
     }
+}
+
+#[test]
+fn records_in_use_outlast_an_eviction_that_comes_late_and_none_comes_too_late() {
+    let folder = tempfile::tempdir().unwrap();
+    let process = Process::new(Some(folder.path()), 1);
+    let look_up = |number| process.packet(None, &response(name("listed.example"), [at("listed.example", number)]));
+    (0..HARD_LIMIT).for_each(look_up);
+    process.lookups.make_room([address(0).into()].into_iter());
+    for process in [&process, &Process::new(Some(folder.path()), 1)] {
+        assert_eq!([process.hosts(0), process.hosts(HARD_LIMIT - 1)], [["listed.example"]; 2]);
+        assert_eq!(process.hosts(HARD_LIMIT - MAX_RECORDS), NOTHING);
+    }
+    (HARD_LIMIT..=2 * HARD_LIMIT).for_each(look_up);
+    assert_eq!(process.hosts(HARD_LIMIT), NOTHING);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 use std::{fmt, io};
 
@@ -96,6 +97,8 @@ pub struct CapturedPod {
     pub(super) opener: Opener,
     pub(super) queue: ArcSwapOption<PacketQueue>,
     pub(super) lookups: Lookups,
+    /// Whether [`CapturedPod::limit_lookups`] is waiting for the helper.
+    pub(super) is_evicting: AtomicBool,
 }
 
 /// The sockets that get a pod's outgoing traffic.

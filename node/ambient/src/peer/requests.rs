@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use socket2::{Domain, SockAddr, Socket, Type};
@@ -19,8 +20,8 @@ use crate::protocol::{Request, Response, pod_name};
 const CALLERS_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long it may take to end the connections of one pod.
 const ENDING_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the pod's queue waits for a renewal, which then goes on beside it.
-const RENEWAL_WAIT: Duration = Duration::from_millis(100);
+/// How long the pod's queue waits for an eviction of lookups, which then goes on beside it.
+const EVICTION_WAIT: Duration = Duration::from_millis(100);
 
 impl CapturedPod {
     /// Who calls this permissive pod in plain text. It blocks.
@@ -35,7 +36,7 @@ impl CapturedPod {
         }
     }
 
-    /// Ends the TCP connections that the pod has opened to the destinations in `ended`. Returns the destinations of its
+    /// Ends the TCP connections that the pod or its guests have opened to the destinations in `ended`. Returns the destinations of its
     /// other connections, without the cluster's DNS and the API server. It blocks.
     ///
     /// # Errors
@@ -48,19 +49,22 @@ impl CapturedPod {
         }
     }
 
-    /// Keeps the lookups of the pod's open connections from being evicted, because a changed policy would end a connection
-    /// whose host is unknown. Call it after each DNS response. It returns at once, except after every 1,024 new addresses.
-    pub async fn renew_lookups_in_use(self: &Arc<Self>) {
-        if !self.lookups.begin_renewal() {
+    /// Evicts old lookups if the pod has too many. Call it after each DNS response.
+    ///
+    /// A changed policy would end a connection whose host is unknown, so the helper must first list the open ones. If
+    /// it does not, the next call tries again.
+    pub async fn limit_lookups(self: &Arc<Self>) {
+        if !self.lookups.is_full() || self.is_evicting.swap(true, Ordering::Acquire) {
             return;
         }
         let pod = Arc::clone(self);
-        let renewing = tokio::task::spawn_blocking(move || {
-            // Without a helper, the next renewal may still come in time.
-            let in_use = pod.end_connections(BTreeSet::new()).unwrap_or_default();
-            pod.lookups.end_renewal(in_use.iter().map(SocketAddr::ip));
+        let evicting = tokio::task::spawn_blocking(move || {
+            if let Ok(in_use) = pod.end_connections(BTreeSet::new()) {
+                pod.lookups.make_room(in_use.iter().map(SocketAddr::ip));
+            }
+            pod.is_evicting.store(false, Ordering::Release);
         });
-        let _ = tokio::time::timeout(RENEWAL_WAIT, renewing).await;
+        let _ = tokio::time::timeout(EVICTION_WAIT, evicting).await;
     }
 
     fn ask(&self, request: &Request, timeout: Duration) -> io::Result<Response> {

@@ -151,6 +151,7 @@ impl Roster {
                 let (addresses, opener) = (now.desired.addresses.clone(), self.opener.clone());
                 let pod = CapturedPod {
                     lookups: self.lookups.open(&key(name), &addresses, netns),
+                    is_evicting: false.into(),
                     key: key(name),
                     addresses,
                     ended: CancellationToken::new(),

@@ -139,7 +139,7 @@ impl Dispatcher {
                 match logged {
                     // The sender of a refused segment has been reset, and repeats nothing.
                     Some(Logged::Refused(packet)) => reset_receiver(queue, &packet),
-                    Some(Logged::DnsResponse(_)) => entrance.pod.renew_lookups_in_use().await,
+                    Some(Logged::DnsResponse(_)) => entrance.pod.limit_lookups().await,
                     _ => {}
                 }
             }
@@ -152,7 +152,7 @@ impl Dispatcher {
                     self.hand_over_held(entrance, Box::new(Held { queue: Arc::clone(queue), packet: *packet })).await
                 }
                 Ok(Some(Logged::Refused(packet))) => reset_receiver(queue, &packet),
-                Ok(Some(Logged::DnsResponse(_))) => entrance.pod.renew_lookups_in_use().await,
+                Ok(Some(Logged::DnsResponse(_))) => entrance.pod.limit_lookups().await,
                 Ok(Some(logged)) => entrance.notify(DatagramEvent::Logged(logged)).await,
                 Ok(None) => count(&self.shared.stats.queue_full),
                 Err(error) if error.kind() == ErrorKind::WouldBlock => ready.clear_ready(),
