@@ -3,22 +3,24 @@
 import contextlib
 import json
 import socket
+import struct
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from inpod import client, dns, objects, outside
 from inpod.check import TRANSPORTS, Run, check, in_parallel
 from inpod.checks.egress_rules import ROTATING_HOSTS, ROTATING_NAMES, findings, hold, must_end_only, must_find
-from inpod.checks.interfaces import guest_of
+from inpod.checks.interfaces import GUEST, guest_of
 from inpod.checks.starting import start, without_leader
 from inpod.checks.versions import install, old_program, restart
-from inpod.client import Target
+from inpod.client import Conversation, Target
 from inpod.dns import Question, address_record
 from inpod.egress import POLICY, Scene, dials, hosts, only, other_ports, scene, send_other_protocols, targets
 from inpod.netns import Netns
 from inpod.outside import CLUSTER_DNS, HOST_ADDRESSES, PRIVATE, ZONE
-from inpod.pod import Pod
+from inpod.pod import FAMILIES, Pod
 from testkit.namespaces import call
 from testkit.objects import Object
 
@@ -26,6 +28,7 @@ LISTED = "api.payments.example"
 IGNORED = "meshgate_egress_ignored_responses_total"
 MAX_RECORDS = 4096
 IPV6_FREEBIND = 78
+FIN, ACK = 0x01, 0x10
 MASQUERADE = 'table inet own { chain leaving { type nat hook postrouting priority srcnat; iifname "net1" masquerade; }; }'
 
 
@@ -108,6 +111,18 @@ def verify_exclusions(made: Scene) -> None:
     made.run.equal("pings and other packets that arrive there", made.reached_by_other_protocols(made.pod.netns, made.unnamed(), made.run.silence), [])
 
 
+def send_stray_segments(source: Netns, to: Target) -> None:
+    """Sends data that belongs to no connection: once as an ordinary segment, and once with flags that conntrack rejects."""
+    family = socket.AF_INET6 if ":" in to.address else socket.AF_INET
+    own = GUEST[family == socket.AF_INET6]
+    for flags in (ACK, FIN):
+        segment = struct.pack("!HHIIBBHHH", 4041, to.port, 1, 1, 5 << 4, flags, 1024, 0, 0) + b"data"
+        words = socket.inet_pton(family, own) + socket.inet_pton(family, to.address) + struct.pack("!HH", socket.IPPROTO_TCP, len(segment)) + segment
+        checksum = 0xFFFF - int.from_bytes(words) % 0xFFFF
+        with source.open(family, socket.SOCK_RAW, socket.IPPROTO_TCP) as raw:
+            raw.sendto(segment[:16] + checksum.to_bytes(2) + segment[18:], (to.address, 0))
+
+
 @check()
 def egress_side_doors(run: Run) -> None:
     """Neither an exclusion nor a guest gets past an EgressPolicy."""
@@ -123,6 +138,22 @@ def egress_side_doors(run: Run) -> None:
         made.allowed_by_name("the guest, with lookups by TCP over IPv6", dials("db.corp.example"), made.outside.resolver(guest, CLUSTER_DNS[1], "use-vc"))
         made.denied("its other calls", targets(made.unnamed()) + other_ports(ZONE[LISTED]), guest)
         run.equal("its pings and other packets that arrive", made.reached_by_other_protocols(guest, made.unnamed(), run.silence), [])
+        strays = only("tcp", targets(made.unnamed()))
+        made.forget_arrivals()
+        for to in strays:
+            send_stray_segments(guest, to)
+        time.sleep(run.silence)
+        run.equal("its segments without a connection that arrive", made.arrived(strays), [])
+
+        withdrawn, kept = (only("tcp", targets(ZONE[name])) for name in (LISTED, "db.corp.example"))
+        kept += [far.at("tcp", family) for far in (run.pods["vault/far"], run.pods["legacy/far"]) for family in FAMILIES]
+        made.outside.resolver(guest).addresses(LISTED, "db.corp.example")
+        held = {to: made.stack.enter_context(Conversation(guest, to, run.timeout)) for to in withdrawn + kept}
+        made.report("its open connections work", (it.call().error for it in held.values()), len(held))
+        made.enforce(hosts("db.corp.example"))
+        run.did(f"removed {LISTED} from the policy")
+        run.eventually("its connections to that host end", lambda: [str(to) for to in withdrawn if not held[to].call().error], 5)
+        made.report("its other connections stay", (held[to].call().error for to in kept), len(kept))
 
 
 @contextlib.contextmanager
@@ -297,7 +328,13 @@ def egress_bad_responses(run: Run) -> None:
         for number in range(responses, 2 * responses):
             ask("udp", f"{number}.flood.example")
         run.did("looked up as many addresses again, which that rule names")
-        withdrawn = only("tcp", targets(flooded(2 * responses - 1)[:1]))
+        made.node.helper.kill()
+        for number in range(2 * responses, 3 * responses):
+            ask("udp", f"{number}.flood.example")
+        made.allowed("the latest of as many more, while the helper is down", targets(flooded(3 * responses - 1)[:1]))
+        made.node.helper.start()
+        made.cluster.apply()
+        withdrawn = only("tcp", targets(flooded(3 * responses - 1)[:1]))
         held |= hold(made, withdrawn)
         made.enforce(hosts(LISTED))
         run.did("removed the hosts of those addresses from the policy, and kept one that was looked up before them")

@@ -42,7 +42,7 @@ pub(crate) enum Request {
     },
     /// Asks who calls a permissive pod in plain text. On success, [`Response::Callers`] takes the place of `Done`.
     Callers { id: u64, pod: String, netns: NamespaceId },
-    /// Ends the TCP connections that a pod has opened to the destinations in `ended`. On success,
+    /// Ends the TCP connections that a pod or its guests have opened to the destinations in `ended`. On success,
     /// [`Response::Connections`] takes the place of `Done`.
     EndConnections { id: u64, pod: String, netns: NamespaceId, ended: BTreeSet<SocketAddr> },
     /// Lets sandboxes start.

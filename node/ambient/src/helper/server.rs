@@ -227,7 +227,16 @@ impl Client {
         let enrolled = self.shared.enrolled(pod, netns).ok_or_else(unknown)?;
         let state = self.shared.state().ok_or_else(unknown)?;
         let desired = state.pods.get(pod).filter(|pod| pod.egress.is_some()).ok_or_else(unknown)?;
-        let mut staying = enrolled.namespace.enter(|| network::end_dialled(&desired.addresses, ended))?;
+        let own = &desired.addresses;
+        let mut staying = enrolled.namespace.enter(|| {
+            let mut staying = network::end_dialled(own, ended)?;
+            // A pod with guests has an address on their network. Other pods need no dump of their conntrack entries.
+            if network::addresses()?.iter().any(|address| !own.contains(address)) {
+                let is_on_pod_network = |to| source_towards(to).is_ok_and(|source| own.contains(&source));
+                staying.extend(network::end_forwarded(own, is_on_pod_network, ended)?);
+            }
+            Ok(staying)
+        })?;
         staying.retain(|to| !state.servers.dns.contains(to) && !state.servers.api.contains(to));
         Ok(staying)
     }

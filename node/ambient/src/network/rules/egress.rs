@@ -7,7 +7,7 @@ use meshgate_core::table::EgressMode;
 
 use super::guests::{FROM_GUEST, HOLD_GUEST};
 use super::outgoing::OUTGOING;
-use super::{CAPTURE, Chain, HOST, Ruleset, icmp};
+use super::{CAPTURE, Chain, HOST, REFUSE, Ruleset, icmp};
 use crate::netlink::LO;
 use crate::netlink::expression::{End, Rule};
 use crate::network::marks::{CAPTURED, PLAIN};
@@ -39,15 +39,23 @@ pub(super) fn chains(set: &Ruleset<'_>) -> Vec<Chain> {
     vec![
         // The mesh's own scope comes first, because the cluster's DNS may be enrolled.
         Chain::new(OWN_EGRESS, [[OUTGOING, CLUSTER_SERVERS].map(|chain| Rule::new().jump(chain)), own].concat()),
-        Chain::new(
-            GUEST_EGRESS,
-            vec![Rule::new().jump(FROM_GUEST), Rule::new().jump(CLUSTER_SERVERS), Rule::new().goto(HOLD_GUEST)],
-        ),
+        Chain::new(GUEST_EGRESS, guest_egress(egress.mode)),
         Chain::new(CLUSTER_SERVERS, to_dns.chain(to_api).map(Rule::accept).collect()),
         Chain::new(OTHER_PROTOCOLS, other_protocols(set)),
         Chain::new(COPY_DNS, from_dns.map(|rule| rule.goto(TO_QUEUES)).collect()),
         Chain::new(TO_QUEUES, to_queues(set)),
     ]
+}
+
+/// A guest can send any segment, so while a policy is enforced, only those of a known connection pass without a verdict.
+fn guest_egress(mode: EgressMode) -> Vec<Rule> {
+    let mut rules = vec![Rule::new().jump(FROM_GUEST), Rule::new().jump(CLUSTER_SERVERS)];
+    if mode == EgressMode::Enforce {
+        let unknown = [Rule::new().tcp_continuing().ct_first_packet(), Rule::new().tcp().ct_invalid()];
+        rules.extend(unknown.map(|rule| rule.goto(REFUSE)));
+    }
+    rules.push(Rule::new().goto(HOLD_GUEST));
+    rules
 }
 
 impl Ruleset<'_> {
