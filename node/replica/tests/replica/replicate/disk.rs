@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use bytes::Bytes;
 use meshgate_core::snapshot::{HttpMatch, Key, Kind, PathMatch, Resource, Route, Rule, SnapshotId};
 use meshgate_replica::replicate::Origin;
-use meshgate_testkit::poll::Poller;
+use meshgate_testkit::poll::{Poller, within};
 use meshgate_wire::{LeafChange, encode};
 use tempfile::tempdir;
 
@@ -219,6 +219,8 @@ async fn a_folder_that_is_taken_away_is_made_again() {
     let peer = Peer::start("a", dir.path()).await;
     let mut history = Leader::new(1);
     commit(&peer, &mut history, 5, 100).await;
+    // Before its first write, the writer would make the folder again without an alarm.
+    within("the writer has opened its log", WAIT, || !files(&dir.path().join("a"), "log-").is_empty()).await;
     fs::rename(dir.path().join("a"), dir.path().join("away")).unwrap();
     commit(&peer, &mut history, 1, 100).await;
     let mut failed = peer.handles.persist_failed.clone();
