@@ -51,7 +51,7 @@ pub(super) async fn run(context: Arc<ProxyContext>, mut table_changed: watch::Re
                 confined.insert(pod.key.clone(), known.unwrap_or_else(unchecked));
             }
         }
-        previous = Some(table).filter(|_| !confined.is_empty());
+        previous = (!confined.is_empty()).then_some(table);
         drop(earlier);
         for pod in confined.values_mut().filter(|pod| pod.checks_left > 0 && pod.next_check <= Instant::now()) {
             pod.check(&context).await;
