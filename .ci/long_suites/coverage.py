@@ -16,6 +16,8 @@ INDIRECT_CALLS = {
     "manifests/examples/demo/bin/kubectl": ".ci/guides",
     "node/fuzz/instrument": "node/fuzz/run",
 }
+# Scripts that no suite can run, because their input is not in the repository.
+NEED_OUTSIDE_INPUT = {"bench/platforms"}
 COMMENT_OR_MESSAGE = re.compile(r'(?:^|\s)#.*|\b(?:echo|die|fail|step) "[^"\n]*"', re.MULTILINE)
 WORD = re.compile(r"[\w./-]+")
 
@@ -54,5 +56,5 @@ def problems(root: Path, commands: list[str]) -> list[str]:
     return [
         *(f"a suite runs {program}, which is not an executable file" for program in absent),
         *(f"nothing runs {script}: add it to .ci/run or .ci/long_suites/catalog.py, or name its caller in .ci/long_suites/coverage.py"
-          for script in unreached(root, [".ci/run", *commands])),
+          for script in unreached(root, [".ci/run", *commands]) if script not in NEED_OUTSIDE_INPUT),
     ]
