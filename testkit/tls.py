@@ -1,6 +1,7 @@
 """Self-signed certificates, and a client that accepts them."""
 
 import ssl
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -17,11 +18,12 @@ class Certificate:
     combined: Path
 
 
-def self_signed(folder: Path, host: str, name: str = "tls", days: int = 30) -> Certificate:
-    """Writes an ECDSA P-256 certificate for a host to NAME.crt, NAME.key and NAME.pem."""
+def self_signed(folder: Path, host: str, name: str = "tls", days: int = 30, aliases: Iterable[str] = ()) -> Certificate:
+    """Writes an ECDSA P-256 certificate for a host and its aliases to NAME.crt, NAME.key and NAME.pem."""
     files = Certificate(folder / f"{name}.crt", folder / f"{name}.key", folder / f"{name}.pem")
+    names = ",".join(f"DNS:{one}" for one in (host, *aliases))
     output(["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", days,
-            "-subj", f"/CN={host}", "-addext", f"subjectAltName=DNS:{host}", "-out", files.chain, "-keyout", files.key])
+            "-subj", f"/CN={host}", "-addext", f"subjectAltName={names}", "-out", files.chain, "-keyout", files.key])
     files.combined.write_text(files.chain.read_text() + files.key.read_text())
     return files
 

@@ -55,6 +55,11 @@ class Call:
     def header(self, name: str, default: str = "") -> str:
         return next((value for key, value in self.headers if key.lower() == name), default)
 
+    @property
+    def is_unfinished(self) -> bool:
+        """Whether the client has declared a body that it will not complete. The pod then responds to the head."""
+        return bool(self.header("mock-unfinished")) and self.header("content-length", "0") != "0"
+
 
 @dataclass
 class Response:
@@ -93,6 +98,12 @@ def identity_provider(call: Call, keys: Path) -> Response:
         token = credentials.sign(keys, {"aud": client, "nonce": nonce, "iat": int(time.time()), "team": None})
         document = {"id_token": token, "access_token": "access", "refresh_token": "refresh", "token_type": "Bearer", "expires_in": 3600}
     return Response(200, {"content-type": "application/json"}, json.dumps(document).encode())
+
+
+def send_empty_message(connection: h2.connection.H2Connection, stream: int) -> None:
+    connection.send_headers(stream, [(":status", "200"), ("content-type", "application/grpc"), ("x-tag", "pod")])
+    connection.send_data(stream, bytes(5))
+    connection.send_headers(stream, [("grpc-status", "0")], end_stream=True)
 
 
 class Server(socketserver.ThreadingTCPServer):
@@ -142,11 +153,13 @@ class Handler(http.server.BaseHTTPRequestHandler):
             if not self.parse_request():
                 return
             call = self.call("HTTP/1.1", self.command, self.path, self.headers.items())
-            call.body = self.read_body()
+            call.body = b"" if call.is_unfinished else self.read_body()
             response = self.server.respond(call)
             headers = "".join(f"{name}: {value}\r\n" for name, value in response.headers.items())
             head = f"HTTP/1.1 {response.status} Mock\r\n{headers}content-length: {len(response.body)}\r\n\r\n"
             self.wfile.write(head.encode() + (b"" if call.method == "HEAD" else response.body))
+            while call.is_unfinished and self.rfile.read1():
+                pass
 
     def read_body(self) -> bytes:
         body = self.rfile.read(int(self.headers.get("content-length", 0)))
@@ -161,16 +174,20 @@ class Handler(http.server.BaseHTTPRequestHandler):
         """Responds to each request with an empty gRPC message, which as an authorization admits the client."""
         connection = h2.connection.H2Connection(h2.config.H2Configuration(client_side=False))
         connection.initiate_connection()
+        waiting = set()
         while data:
             for event in connection.receive_data(data):
                 if isinstance(event, h2.events.RequestReceived):
                     headers = [(name.decode(), value.decode()) for name, value in event.headers]
                     ordinary = [(name.replace(":authority", "host"), value) for name, value in headers if name not in (":method", ":path")]
-                    self.server.calls.append(self.call("HTTP/2", dict(headers)[":method"], dict(headers)[":path"], ordinary))
-                elif isinstance(event, h2.events.StreamEnded):
-                    connection.send_headers(event.stream_id, [(":status", "200"), ("content-type", "application/grpc"), ("x-tag", "pod")])
-                    connection.send_data(event.stream_id, bytes(5))
-                    connection.send_headers(event.stream_id, [("grpc-status", "0")], end_stream=True)
+                    call = self.call("HTTP/2", dict(headers)[":method"], dict(headers)[":path"], ordinary)
+                    self.server.calls.append(call)
+                    if call.is_unfinished:
+                        send_empty_message(connection, event.stream_id)
+                    else:
+                        waiting.add(event.stream_id)
+                elif isinstance(event, h2.events.StreamEnded) and event.stream_id in waiting:
+                    send_empty_message(connection, event.stream_id)
             self.wfile.write(connection.data_to_send())
             data = self.rfile.read1()
 
