@@ -72,7 +72,10 @@ def for_path(platform: Platform, ingress: Object, origin: str, pattern: str) -> 
     yield Request(url + QUERY, headers=user | {"Origin": site, "Accept-Encoding": "gzip", "mock-repeat": "200"})
     yield Request(url, "POST", user, body_size=10)
     for size in body_sizes(platform, ingress):
-        yield Request(url, "POST", user | {"Content-Length": str(size), "mock-unfinished": "1"}, body_size=1)
+        declared = {"Content-Length": str(size), "mock-unfinished": "1"}
+        yield Request(url, "POST", user | declared, body_size=1)
+        # A client that every authentication denies shows which check comes first.
+        yield Request(url, "POST", declared | {"Origin": site, "mock-status": "401"}, body_size=1)
     yield Request(url, "OPTIONS", {"Origin": site, "Access-Control-Request-Method": "PUT", "Access-Control-Request-Headers": "content-type"})
     yield Request(url, headers=user | {"X-Forwarded-Proto": "https"})
     yield Request(url, headers=user | {"X-Forwarded-Proto": "https", "X-Forwarded-For": FAR_CLIENT})
