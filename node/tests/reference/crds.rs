@@ -153,7 +153,7 @@ fn fields(spec: &Value) -> String {
             sections += &format!("\n### {name}\n\n{description}\n\n{}", table(HEADINGS, inner));
         }
     }
-    table(HEADINGS, simple) + &sections
+    if simple.is_empty() { sections.trim_start().to_owned() } else { table(HEADINGS, simple) + &sections }
 }
 
 fn section(crd: &Value) -> String {

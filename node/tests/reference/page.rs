@@ -104,7 +104,13 @@ pub fn help_table(help: &str, headings: &[&str]) -> String {
             let (name, text) = line.trim().split_once("  ").unwrap_or((line.trim(), ""));
             rows.push([format!("`{name}`"), text.trim().to_owned()]);
         } else if let Some([_, text]) = rows.last_mut().filter(|_| is_wanted) {
-            *text = format!("{text} {}", line.trim()).trim().to_owned();
+            let line = Vec::from_iter(line.split_whitespace()).join(" ");
+            *text = match line.strip_prefix("- ").and_then(|value| value.split_once(": ")) {
+                Some((value, meaning)) if text.ends_with(':') => format!("{text} `{value}`: {meaning}"),
+                Some((value, meaning)) => format!("{text}. `{value}`: {meaning}"),
+                None if line == "Possible values:" => format!("{}. {line}", text.trim_end_matches('.')),
+                None => format!("{text} {line}").trim().to_owned(),
+            };
         }
     }
     rows.retain(|[name, _]| !name.contains("--help"));
