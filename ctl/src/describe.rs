@@ -73,8 +73,7 @@ impl Description {
             problems.push(format!("the requests of {} keep failing", human::some_of(&failing)));
         }
         if problems.is_empty() {
-            let backends = self.endpoints.iter().flat_map(unready_backends);
-            problems.extend(backends.map(|backend| format!("no ready endpoint for {}", kinds::backend(backend))));
+            problems.extend(self.endpoints.iter().flat_map(unready_backends));
         }
         if self.gateways.as_ref().is_some_and(|it| it.outcome() == Outcome::Finding) {
             problems.push("a listener is not bound".to_owned());
@@ -88,14 +87,23 @@ impl Description {
     }
 }
 
-fn unready_backends(listed: &Endpoints) -> BTreeSet<&String> {
+/// Describes each backend that has no healthy endpoint.
+fn unready_backends(listed: &Endpoints) -> Vec<String> {
     let mut backends = BTreeSet::from_iter(listed.endpoints.iter().map(|it| &it.backend).chain(&listed.empty_backends));
     // An entry without an address stands for the pod that the backend's traffic would wait for.
     let can_serve = |state: &str, address: &str| ["ready", "failing"].contains(&state) || address.is_empty();
     for endpoint in listed.endpoints.iter().filter(|it| can_serve(&it.state, &it.address)) {
         backends.remove(&endpoint.backend);
     }
-    backends
+    let describe = |backend: &String| {
+        let name = kinds::backend(backend);
+        if listed.endpoints.iter().any(|it| it.backend == *backend && it.state == "unhealthy") {
+            format!("all endpoints of {name} fail the health check, so it is ignored")
+        } else {
+            format!("no ready endpoint for {name}")
+        }
+    };
+    backends.into_iter().map(describe).collect()
 }
 
 /// Prints the object. It is a finding if it does not exist or is not fully in effect, or if a policy of it is rejected.
