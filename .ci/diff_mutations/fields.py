@@ -12,7 +12,7 @@ CRDS = Path(__file__).parents[2] / "manifests/base"
 
 # The fields that no configuration has, by reason.
 UNUSED = {
-    "diff does not compare logs": ["GatewayParameters.accessLog*"],
+    "the client does not see logs": ["GatewayParameters.accessLog*", "RoutePolicy.accessLog"],
     "needs a cluster": ["GatewayParameters.service.*"],
     "needs several nodes": ["GatewayParameters.nodeSelector.*"],
     "needs a client in the mesh": ["AuthorizationPolicy.*.serviceAccount.*", "EgressPolicy.*"],

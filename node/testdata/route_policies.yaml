@@ -74,10 +74,15 @@ variants:
   refuseTrace: true
   maxConcurrentRequests: 20
   underscoresInHeaders: true
+  https: {redirect: WithListener, redirectStatusCode: 301, strictTransportSecurity: max-age=60; includeSubDomains}
+  defaultMaxBodySize: 1Mi
+  rateLimitResponse: {statusCode: 503, headers: false}
+  accessLog: false
   hideErrors: {codes: [403, "502-504"], interceptBackend: true}
   corsHandling: IngressNginx
   backend:
     unverifiedTLS: true
+    protocol: HTTP2
     loadBalancing: {type: ConsistentHash, hashKey: {type: URI}}
     standby: [{name: spare}, {kind: XBackend, name: west, namespace: edge}]
 - targetSelectors:
@@ -127,6 +132,11 @@ invalid:
 - [requestHeaders.set.0, {requestHeaders: {set: [{name: X-A, value: a, template: $host}]}}]
 - [redirect.statusCode, {redirect: {to: /new, statusCode: 200}}]
 - [corsHandling, {corsHandling: nginx}]
+- [https.redirect, {https: {redirect: true}}]
+- [https.redirectStatusCode, {https: {redirectStatusCode: 200}}]
+- [defaultMaxBodySize, {defaultMaxBodySize: 10m}]
+- [rateLimitResponse.statusCode, {rateLimitResponse: {statusCode: 200}}]
+- [backend.protocol, {backend: {protocol: GRPC}}]
 - [exemptions.0, {exemptions: [{}], addresses: {allow: [10.0.0.0/8]}}]
 - [exemptions.0.paths, {exemptions: [{paths: []}], addresses: {allow: [10.0.0.0/8]}}]
 - [exemptions.0.methods.0, {exemptions: [{methods: [get]}], addresses: {allow: [10.0.0.0/8]}}]

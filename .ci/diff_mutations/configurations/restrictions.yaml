@@ -168,7 +168,10 @@ standard-auth:
 global-limit:
   uses: policy
   objects:
-    RoutePolicy/policy: {rateLimits: [{requests: 1, per: 1h, key: {type: Global}}], maxConcurrentRequests: 5}
+    RoutePolicy/policy:
+      rateLimits: [{requests: 1, per: 1h, key: {type: Global}}]
+      rateLimitResponse: {statusCode: 503, headers: false}
+      maxConcurrentRequests: 5
   requests:
     - source: [127.0.0.1, 127.0.0.3]
 

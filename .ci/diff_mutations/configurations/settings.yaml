@@ -36,6 +36,17 @@ messages:
     - {headers: {x-meta_name: one, x_debug: two}}
     - {method: POST, body_size: 5, chunked: true}
 
+gateway-defaults:
+  uses: routes
+  objects:
+    RoutePolicy/gateway:
+      targetRefs: [{kind: Gateway, name: edge}]
+      https: {redirect: WithListener, redirectStatusCode: 301, strictTransportSecurity: max-age=60}
+      defaultMaxBodySize: 10
+      backend: {protocol: HTTP1}
+  requests:
+    - {url: ["http://a.test/", "https://a.test/", "http://c.test/"], method: POST, body_size: [5, 11]}
+
 compression:
   uses: policy
   objects:

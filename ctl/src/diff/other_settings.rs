@@ -55,7 +55,8 @@ pub fn digest(resource: &Resource) -> Option<String> {
         Resource::Route(route) => unlisted!(
             route, Route::default();
             generation, created, attachments, rules, needs, policies, pickers,
-            ingress.request_buffering, ingress.cookie.omits_same_site, ingress.cookie.has_expires, ingress.directories
+            ingress.request_buffering, ingress.cookie.omits_same_site, ingress.cookie.has_expires, ingress.directories,
+            ingress.is_unlogged, ingress.inherited, ingress.http1_rules, ingress.http2_rules
         ),
         Resource::Service(service) => unlisted!(
             service, Service::default();
@@ -71,7 +72,9 @@ pub fn digest(resource: &Resource) -> Option<String> {
             settings.backend, settings.request_buffering, settings.session_cookie, settings.rewrite, settings.redirect,
             settings.request_headers, settings.response_templates, settings.success_headers, settings.response_body,
             settings.max_head_size, settings.refuses_trace, settings.has_nginx_cors, settings.uses_unverified_tls,
-            settings.hidden_errors, settings.keeps_underscores, settings.standby
+            settings.hidden_errors, settings.keeps_underscores, settings.standby, settings.https_redirect,
+            settings.https_redirect_status, settings.hsts, settings.default_body_size, settings.rate_limit_status,
+            settings.has_rate_limit_headers, settings.is_logged, settings.backend_protocol
         ),
         Resource::AuthorizationPolicy(policy) => unlisted!(
             policy, AuthorizationPolicy::new(AuthorizationTarget::Gateways(Vec::new()), AuthorizationRules::default());

@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use meshgate_core::admission::method_of;
 use meshgate_core::intent::{ServiceParameters, ServiceType};
+use meshgate_core::local_reply::CLIENT_LIMITED;
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::rules::Statement;
 use meshgate_core::snapshot::{
     AccessRules, AuthOptions, Authorities, Blocklist, ClaimRule, ClaimRules, ClientCertificateCheck,
     ClientCertificateMode, ClientLimits, ClientValidation, ClientValidationMode, ExternalAccess, ExternalAuth, Filter,
-    Jwt, JwtKeys, Key, KeySource, Oidc, RateLimit, RateLimitKey,
+    Jwt, JwtKeys, Key, KeySource, Oidc, RateLimit, RateLimitKey, TrafficSettings,
 };
-use meshgate_core::table::{Guards, Table};
+use meshgate_core::table::{Action, Guards, Table};
 use meshgate_core::template::Template;
 
 use super::config::Config;
@@ -209,7 +210,6 @@ fn client_limits(limits: &ClientLimits, facts: &mut Facts) {
     for (requests, seconds) in [(*per_second, 1), (*per_minute, 60)].into_iter().filter(|(requests, _)| *requests > 0) {
         let rate = rate(requests, Duration::from_secs(seconds), requests.saturating_mul((*burst).max(1)));
         facts.restriction(RATE_LIMIT, format!("{rate}, by address, on each peer{exempt}"));
-        facts.setting(LIMIT_RESPONSE, "the status of the class".to_owned());
     }
     if *concurrent > 0 {
         facts.restriction("concurrency limit", format!("{concurrent} by address, on each peer{exempt}"));
@@ -229,9 +229,21 @@ fn rate_limit(limit: &RateLimit, facts: &mut Facts) {
     let routes = if *per_route { ", for each route" } else { "" };
     let text = format!("{}, {key}{peers}{routes}", rate(*requests, *period, *burst));
     facts.add(if *count_only { Aspect::Setting } else { Aspect::Restriction }, RATE_LIMIT, text);
-    if !count_only {
-        facts.setting(LIMIT_RESPONSE, "429, and X-RateLimit-* headers".to_owned());
-    }
+}
+
+/// Adds how a client learns that it exceeds a filter's rate limit. `class` has the status for an Ingress's own limits.
+pub fn of_limit_response(filter: &Filter, rule: &Action, class: Option<&TrafficSettings>, facts: &mut Facts) {
+    let (status, has_headers) = match filter {
+        Filter::Limits(limits) if limits.per_second > 0 || limits.per_minute > 0 => {
+            (class.and_then(|it| it.rate_limit_status).unwrap_or(CLIENT_LIMITED.status.as_u16()), false)
+        }
+        Filter::RateLimit(limit) if !limit.count_only => {
+            (rule.rate_limit_reply().status.as_u16(), rule.has_rate_limit_headers())
+        }
+        _ => return,
+    };
+    let headers = if has_headers { ", and X-RateLimit-* headers" } else { "" };
+    facts.setting(LIMIT_RESPONSE, format!("{status}{headers}"));
 }
 
 fn rate(requests: u32, period: Duration, burst: u32) -> String {

@@ -19,7 +19,12 @@ use super::text::{self, options};
 use super::{other_settings, restrictions};
 
 /// The settings of policies that are described through the rule or its filters instead.
-const DESCRIBED: [&str; 18] = [
+const DESCRIBED: [&str; 23] = [
+    "https.",
+    "defaultMaxBodySize",
+    "rateLimitResponse.",
+    "accessLog",
+    "backend.protocol",
     "hideErrors",
     "successHeaders",
     "rewrite",
@@ -292,8 +297,8 @@ fn condition(condition: &Condition) -> String {
 /// What a rule decides about the protocol of its backends.
 #[derive(Clone, Copy, Default)]
 pub struct Spoken {
-    /// It is that of a GRPCRoute.
-    pub is_rpc: bool,
+    /// It takes the place of the port's.
+    pub protocol: Option<AppProtocol>,
     /// A port without TLS settings gets TLS too.
     pub uses_unverified_tls: bool,
 }
@@ -304,7 +309,7 @@ pub fn of_backend(config: &Config, target: &BackendTarget, rule: Spoken, facts: 
     let unverified = options(&[("with", Some(restrictions::issuers(table, &Authorities::Anybody)))]);
     let mut add = |app, tls: Option<&BackendTls>, proxy_protocol: bool| {
         let protocol = [
-            ("speaks", (rule.is_rpc || app == AppProtocol::H2c).then(|| "HTTP/2".to_owned())),
+            ("speaks", (rule.protocol.unwrap_or(app) == AppProtocol::H2c).then(|| "HTTP/2".to_owned())),
             ("after", proxy_protocol.then(|| "a PROXY header".to_owned())),
         ];
         facts.setting("backend protocol", options(&protocol));

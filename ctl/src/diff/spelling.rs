@@ -145,17 +145,18 @@ spell_as!(CredentialSource => |source| match source {
     CredentialSource::Query(name) => format!("the query parameter {name}"),
 });
 
-/// Without the filters, the request ID, the shortened `X-Forwarded-For` and the head size, which are compared elsewhere.
+/// Without the filters, the request ID, the shortened `X-Forwarded-For`, the head size and the status for rate limits,
+/// which are compared elsewhere.
 impl Spell for TrafficSettings {
     fn spell(&self) -> String {
         let TrafficSettings {
             filters: _,
             omit_request_id: _,
             head_size: _,
+            rate_limit_status: _,
             forwarding,
             keep_underscores,
             client_body_timeout,
-            rate_limit_status,
             concurrency_limit_status,
             ports,
         } = self;
@@ -165,7 +166,6 @@ impl Spell for TrafficSettings {
             ("trust in proxies", address_only.then_some("address only").spell()),
             ("underscores in headers", keep_underscores.then_some("kept").spell()),
             ("client body timeout", client_body_timeout.spell()),
-            ("rate limit status", rate_limit_status.spell()),
             ("concurrency limit status", concurrency_limit_status.spell()),
             ("ports", ports.spell()),
         ])

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use meshgate_core::resource::{AuthorizationPolicy, Resource};
 use meshgate_core::snapshot::rules::Statement;
-use meshgate_core::snapshot::{Backend, BackendTarget, Filter, InspectedRequest, Key, Kind};
+use meshgate_core::snapshot::{AppProtocol, Backend, BackendTarget, Filter, InspectedRequest, Key, Kind};
 use meshgate_core::table::{Branch, Matched, Trace};
 
 use super::config::Config;
@@ -107,6 +107,8 @@ impl<'c> Tracer<'c> {
             if let Some(rule) = trace.rule.filter(|rule| !is_redirect || rule.route.kind != Kind::Ingress) {
                 settings::of_error_pages(self.config, rule.action, facts);
                 let filters = trace.guards.iter().flat_map(|guards| &guards.filters);
+                let class = table.gateway_traffic(gateway);
+                filters.clone().for_each(|filter| restrictions::of_limit_response(filter, rule.action, class, facts));
                 outcome.budgets = filters.filter_map(|filter| restrictions::budget(filter, rule.route)).collect();
             }
         }
@@ -143,6 +145,7 @@ impl<'c> Tracer<'c> {
     fn of_any_rule(&self, gateway: &Key, rule: &Matched<'_>, trace: &Trace<'_>, facts: &mut Facts) {
         let plan = self.config.table.gateway_plan(gateway, rule.route);
         settings::of_trace_method(rule.action, plan, facts);
+        facts.setting("access log", if rule.action.is_logged() { "" } else { "off" }.to_owned());
         settings::of_cors_handling(rule.action, plan, &trace.branches, facts);
         [gateway, rule.route].iter().filter_map(|key| self.resources.get(key)).for_each(|it| facts.merge(it.clone()));
     }
@@ -173,7 +176,10 @@ impl<'c> Tracer<'c> {
     fn of_branches(&self, site: &Site, gateway: &Key, trace: &Trace<'_>, facts: &mut Facts) {
         let is_forwarded = trace.branches.iter().any(|branch| branch.reply.is_none());
         let spoken = Spoken {
-            is_rpc: trace.rule.is_some_and(|rule| rule.route.kind == Kind::GrpcRoute),
+            protocol: trace.rule.and_then(|rule| match rule.route.kind {
+                Kind::GrpcRoute => Some(AppProtocol::H2c),
+                _ => rule.action.backend_protocol(),
+            }),
             uses_unverified_tls: trace.rule.is_some_and(|rule| rule.action.uses_unverified_tls()),
         };
         let describe = |branch: &Branch<'_>| (destination(branch), self.of_branch(site, gateway, branch, spoken));

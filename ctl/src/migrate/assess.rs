@@ -65,6 +65,11 @@ pub fn assess(
             format!("the report assumes {} that it did not read to be valid", human::count(count, kind.name()));
         steps.extend((count > 0).then(|| Step::new(Note, "", message)));
     }
+    steps.extend(trial.assumed.iter().filter(|name| name.kind == ObjectKind::IngressClass).map(|class| {
+        let message = "was not read, and the new class serves its Ingresses only while it exists; if your cluster \
+                       lacks it, create it with the controller k8s.io/ingress-nginx";
+        Step::new(Note, class.to_string(), message)
+    }));
     let count = |verdict| ingresses.iter().filter(|ingress| ingress.verdict == verdict).count();
     let summary = Counts {
         ingresses: ingresses.len(),

@@ -44,6 +44,12 @@ spec:
           metadata: {type: object}
           spec:
             properties:
+              accessLog:
+                description: >-
+                  With false, requests are left out of the access log and of taps. With true, no
+                  more specific policy and no annotation can leave them out. It does not turn on
+                  the log of a Gateway.
+                type: boolean
               addresses:
                 description: The client addresses that are admitted. Other clients get 403.
                 properties:
@@ -158,12 +164,14 @@ spec:
                     description: Takes an endpoint out of rotation after requests to it have failed.
                     properties:
                       consecutiveFailures:
-                        description: The failures after which an endpoint is ejected. 0 disables ejection.
+                        description: >-
+                          The failures after which an endpoint is ejected. 0 disables ejection. The
+                          default is 5.
                         maximum: 1000
                         minimum: 0
                         type: integer
                       duration:
-                        description: The length of a first ejection.
+                        description: The length of a first ejection. The default is 10s.
                         maxLength: 28
                         pattern: ^([0-9]{1,5}(h|m|s|ms)){1,4}$
                         type: string
@@ -171,7 +179,7 @@ spec:
                         - message: must be 1s to 1h
                           rule: duration(self) >= duration('1s') && duration(self) <= duration('1h')
                       maxPercent:
-                        description: The largest share of the endpoints that is ejected at once.
+                        description: The largest share of the endpoints that is ejected at once. The default is 50.
                         maximum: 100
                         minimum: 0
                         type: integer
@@ -282,6 +290,14 @@ spec:
                     maximum: 1000000
                     minimum: 0
                     type: integer
+                  protocol:
+                    description: >-
+                      The protocol for the rule's backends, in place of the appProtocol of their
+                      ports. A GRPCRoute always uses HTTP2.
+                    enum:
+                    - HTTP1
+                    - HTTP2
+                    type: string
                   slowStart:
                     description: >-
                       The time in which an endpoint that became ready reaches its full share. 0s
@@ -411,6 +427,13 @@ spec:
                 - Standard
                 - IngressNginx
                 type: string
+              defaultMaxBodySize:
+                description: >-
+                  The largest request body, unless this or a more specific policy has
+                  maxBodySize, or an Ingress has a limit. 0 is no limit.
+                minimum: 0
+                pattern: ^(0|[1-9][0-9]{0,9}([KMG]i)?)$
+                x-kubernetes-int-or-string: true
               directResponse:
                 description: >-
                   Responds in place of a backend, after all restrictions have admitted the
@@ -772,6 +795,32 @@ spec:
                     type: boolean
                 required:
                 - codes
+                type: object
+              https:
+                description: Leads clients from plain HTTP to HTTPS.
+                properties:
+                  redirect:
+                    description: >-
+                      Which requests without TLS are redirected to HTTPS, before any credentials are
+                      asked for. WithListener redirects those that match a route, if the Gateway has an
+                      HTTPS listener for their host. It spares a rule for ACME challenges, and an
+                      Ingress keeps its own redirect.
+                    enum:
+                    - Always
+                    - WithListener
+                    - Never
+                    type: string
+                  redirectStatusCode:
+                    description: 301, 302, 303, 307 or 308. The default is 308.
+                    maximum: 308
+                    minimum: 301
+                    type: integer
+                  strictTransportSecurity:
+                    description: >-
+                      The header Strict-Transport-Security for all responses of HTTPS listeners, such
+                      as max-age=31536000. An empty value sets none.
+                    maxLength: 256
+                    type: string
                 type: object
               jwt:
                 description: >-
@@ -1325,6 +1374,20 @@ spec:
                   rule: has(self.clientID) != has(self.clientIDRef)
                 - message: callbackPath and logoutPath must differ
                   rule: "(has(self.callbackPath) ? self.callbackPath : '/oauth2/callback') != (has(self.logoutPath) ? self.logoutPath : '/oauth2/logout')"
+              rateLimitResponse:
+                description: How clients learn of the rate limits of all policies.
+                properties:
+                  headers:
+                    description: >-
+                      Whether responses have the headers X-RateLimit-* and Retry-After. The default
+                      is true.
+                    type: boolean
+                  statusCode:
+                    description: The status for a request that exceeds a limit. The default is 429.
+                    maximum: 599
+                    minimum: 400
+                    type: integer
+                type: object
               rateLimits:
                 description: Limits on the rate of requests. A request that exceeds one gets 429.
                 items:
@@ -1612,7 +1675,7 @@ spec:
                 description: Retries for rules that have no retry of their own.
                 properties:
                   attempts:
-                    description: The most retries after the first attempt.
+                    description: The most retries after the first attempt. The default is 1.
                     minimum: 0
                     type: integer
                   backoff:
@@ -1631,7 +1694,7 @@ spec:
               rewrite:
                 description: >-
                   Changes the path and query that the backend gets, unless the rule changes the
-                  path itself.
+                  path itself. A policy that has it must not target an Ingress.
                 properties:
                   keepQuery:
                     description: Whether the request's query is appended. The default is true.

@@ -73,7 +73,7 @@ pub use external::{AddressScope, ExternalAccess, ExternalTarget};
 pub use filter::*;
 pub(crate) use host::covers_host;
 pub use host::{HostPattern, Specificity};
-pub use ingress_behavior::{CookieFormat, IngressBehavior};
+pub use ingress_behavior::{CookieFormat, IngressBehavior, Inherited};
 pub use key::{Key, Kind, Root};
 pub use key_set::{KeySet, KeySource, LoginEndpoints};
 pub use labels::{LabelRequirement, LabelSelector, Labels};

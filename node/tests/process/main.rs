@@ -32,6 +32,7 @@ mod objects;
 mod open_files;
 mod operation;
 mod peer;
+mod policy_defaults;
 mod policy_secrets;
 mod ports;
 mod rate_limits;

@@ -215,7 +215,23 @@ fn golden_files_of_fields_that_the_released_types_lack() {
     settings.options.generates_request_id = true;
     let mut policy = RoutePolicy::default();
     policy.settings.keeps_underscores = Some(true);
+    let mut defaults = RoutePolicy::default();
+    defaults.settings.https_redirect = Some(meshgate_core::intent::HttpsRedirect::WithTls);
+    defaults.settings.https_redirect_status = Some(301);
+    defaults.settings.hsts = Some("max-age=60".to_owned());
+    defaults.settings.default_body_size = Some(1024);
+    defaults.settings.rate_limit_status = Some(503);
+    defaults.settings.has_rate_limit_headers = Some(false);
+    defaults.settings.is_logged = Some(true);
+    defaults.settings.backend_protocol = Some(meshgate_core::snapshot::AppProtocol::Http1);
+    let mut ingress = meshgate_core::resource::Route::default();
+    ingress.ingress.is_unlogged = true;
+    ingress.ingress.inherited.send_timeout = true;
+    ingress.ingress.http1_rules = vec![1];
+    ingress.ingress.http2_rules = vec![0, 2];
     for (name, kind, resource) in [
+        ("routepolicy-defaults", Kind::RoutePolicy, Resource::RoutePolicy(defaults.into())),
+        ("ingress-own-settings", Kind::Ingress, Resource::Route(ingress)),
         ("gateway-request-id", Kind::Gateway, gateway),
         ("routepolicy-underscores", Kind::RoutePolicy, Resource::RoutePolicy(policy.into())),
     ] {

@@ -349,6 +349,9 @@ fn each_change_that_a_policy_makes_to_messages_is_noticed() {
         ("backend: {unverifiedTLS: true}", ["setting", "backend TLS"]),
         ("maxHeadSize: 256Ki", ["setting", "request head size"]),
         ("underscoresInHeaders: true", ["setting", "underscoresInHeaders"]),
+        ("https: {redirect: Always}", ["status", "response"]),
+        ("accessLog: false", ["setting", "access log"]),
+        ("backend: {protocol: HTTP2}", ["setting", "backend protocol"]),
         ("refuseTrace: true", ["added_restriction", "TRACE"]),
     ];
     for (spec, expected) in cases {

@@ -234,11 +234,19 @@ fn what_behaves_as_in_ingress_nginx_is_ready() {
     let root = on_shared_host("shop/root", "/", &[]);
     let redirect = on_shared_host("shop/a", "/old", &[("permanent-redirect", "https://new.example/")]);
     let regex = on_shared_host("shop/a", "/api/v[12]", &[("use-regex", "true")]);
+    let neighbor = on_shared_host("shop/regex", "/api/v[12]", &[("use-regex", "true")]);
+    let office = ("allowlist-source-range", "10.0.0.0/8");
+    let rpc = ingress("shop/rpc", &[("backend-protocol", "GRPC")]);
     let cases = [
         (vec![redirect.clone(), root.clone()], "ready"),
         (vec![redirect], "differs"),
         (vec![regex.clone(), root], "ready"),
-        (vec![regex, on_shared_host("shop/plain", "/docs", &[])], "differs"),
+        (vec![regex, on_shared_host("shop/plain", "/docs", &[])], "ready"),
+        (vec![neighbor.clone(), on_shared_host("shop/a", "/docs", &[])], "differs"),
+        (vec![neighbor.clone(), on_shared_host("shop/a", "/docs", &[office])], "ready"),
+        (vec![neighbor, on_shared_host("shop/a", "/(docs|help)", &[office])], "differs"),
+        (vec![ingress("shop/a", &[]), rpc.clone()], "ready"),
+        (vec![ingress("shop/a", &[("auth-url", "http://web.shop.svc.cluster.local/check")]), rpc], "differs"),
         (vec![on_shared_host("shop/a", "/api/", &[])], "ready"),
         (vec![ingress("shop/a", &[("app-root", "/home")])], "ready"),
         (vec![ingress("shop/a", &[("ssl-protocols", "TLSv1.3")])], "ready"),

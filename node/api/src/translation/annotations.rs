@@ -124,6 +124,7 @@ pub(super) fn options(all: &BTreeMap<String, String>, check: &mut Checker) -> (I
     let (timeouts, upstream) = (upstream::timeouts(&mut nginx, check), upstream::options(&mut nginx, check));
     let session = affinity::session(&mut nginx, &mut behavior, check);
     behavior.request_buffering = request_buffering(&mut nginx, check);
+    behavior.is_unlogged = nginx.flag("enable-access-log", check) == Some(false);
     let www = nginx.flag("from-to-www-redirect", check).unwrap_or(false);
     let tls = host_tls::options(&mut nginx, check);
     snippets::forget(&mut nginx);

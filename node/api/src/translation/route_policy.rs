@@ -17,8 +17,9 @@ mod responses;
 mod session_cookie;
 mod targets;
 
+use meshgate_core::intent::HttpsRedirect;
 use meshgate_core::object::RoutePolicy;
-use meshgate_core::snapshot::{RetrySettings, Timeouts, feature};
+use meshgate_core::snapshot::{Filter, RetrySettings, Timeouts, feature};
 use serde_json::Value;
 
 use super::check::Checker;
@@ -29,9 +30,10 @@ use crate::types::route_policy::{self as types, RoutePolicySpec};
 use crate::types::{HttpTimeouts, RetryPolicy};
 
 /// The fields of `spec` that can keep a request, or a part of it, from its backend.
-const RESTRICTIONS: [&str; 14] = [
+const RESTRICTIONS: [&str; 15] = [
     "addresses",
     "maxBodySize",
+    "defaultMaxBodySize",
     "basicAuth",
     "apiKeys",
     "jwt",
@@ -51,7 +53,7 @@ const CONDITIONS: [&str; 10] =
     ["allow", "deny", "audiences", "require", "values", "prefixes", "suffixes", "hosts", "paths", "methods"];
 
 /// The other fields of `spec`.
-const SETTINGS: [&str; 16] = [
+const SETTINGS: [&str; 19] = [
     "targetRefs",
     "targetSelectors",
     "compression",
@@ -67,6 +69,9 @@ const SETTINGS: [&str; 16] = [
     "maxHeadSize",
     "underscoresInHeaders",
     "corsHandling",
+    "https",
+    "rateLimitResponse",
+    "accessLog",
     "backend",
 ];
 
@@ -172,6 +177,11 @@ fn declared(mut spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     policy.settings.has_nginx_cors =
         check.choice("spec.corsHandling", spec.cors_handling.as_deref(), &types::CORS_HANDLING);
     policy.settings.uses_unverified_tls = spec.backend.unverified_tls;
+    policy.settings.backend_protocol =
+        check.choice("spec.backend.protocol", spec.backend.protocol.as_deref(), &types::BACKEND_PROTOCOLS);
+    policy.settings.is_logged = spec.access_log;
+    changes::add_https(spec.https, &mut policy.settings, check);
+    limits::add_settings(spec.default_max_body_size.as_ref(), &spec.rate_limit_response, &mut policy.settings, check);
     policy.settings.standby = spec.backend.standby.take().map(|items| backend::standbys(items, check));
     policy.settings.hidden_errors = spec.hide_errors.map(|item| responses::hidden_errors(&item, check));
     policy.targets = targets::targets(spec.target_refs, check);
@@ -192,13 +202,24 @@ fn declared(mut spec: RoutePolicySpec, check: &mut Checker) -> RoutePolicy {
     changes::add_response_headers(&spec.response_headers, &mut policy.settings, check);
     policy.settings.backend = backend::settings(spec.backend, check);
     policy.error_pages = responses::error_pages(spec.error_pages, check);
-    if policy.access.are_binding() || policy.auth_backend.is_some() || spec.max_concurrent_requests.is_some() {
+    add_needs(&mut policy);
+    policy
+}
+
+/// Adds the features without which a peer must close what the policy covers.
+fn add_needs(policy: &mut RoutePolicy) {
+    let limits_concurrency = policy.filters.iter().any(|filter| matches!(filter, Filter::Limits(_)));
+    if policy.access.are_binding() || policy.auth_backend.is_some() || limits_concurrency {
         policy.needs.insert(feature::ACCESS_RULES);
     }
-    if policy.settings.are_binding() {
+    let settings = &policy.settings;
+    if settings.are_binding() {
         policy.needs.insert(feature::BINDING_SETTINGS);
     }
-    policy
+    let redirects = settings.https_redirect.is_some_and(|when| when != HttpsRedirect::Never);
+    if redirects || settings.default_body_size.is_some_and(|bytes| bytes > 0) {
+        policy.needs.insert(feature::RESTRICTING_DEFAULTS);
+    }
 }
 
 fn timeouts(

@@ -10,9 +10,9 @@ mod changes;
 use std::ops::RangeInclusive;
 
 use meshgate_core::object::ObjectKind;
-use meshgate_core::snapshot::Coding;
 #[cfg(test)]
 use meshgate_core::snapshot::{AccessMethod, CookieAttributes};
+use meshgate_core::snapshot::{AppProtocol, Coding};
 use serde_json::Value;
 
 pub(crate) use self::access::*;
@@ -47,6 +47,7 @@ pub(crate) const MAX_STATUS: u16 = 599;
 /// For `requests` and `burst`.
 pub(crate) const REQUESTS: RangeInclusive<u32> = 1..=1_000_000_000;
 pub(crate) const DIRECT_STATUS: RangeInclusive<u32> = 200..=599;
+pub(crate) const ERROR_STATUS: RangeInclusive<u32> = 400..=599;
 pub(crate) const HEALTH_THRESHOLD: RangeInclusive<u32> = 1..=100;
 pub(crate) const EJECTION_FAILURES: RangeInclusive<u32> = 0..=1000;
 pub(crate) const PERCENT: RangeInclusive<u32> = 0..=100;
@@ -74,6 +75,8 @@ pub(crate) const RATE_MODES: [(&str, bool); 2] = [("Enforce", false), ("Count", 
 pub(crate) const CODINGS: [Coding; 3] = [Coding::Zstd, Coding::Brotli, Coding::Gzip];
 pub(crate) const MAX_STANDBYS: usize = 4;
 pub(crate) const STANDBY_KINDS: [&str; 3] = ["Service", "XBackend", "ServiceImport"];
+pub(crate) const BACKEND_PROTOCOLS: [(&str, AppProtocol); 2] =
+    [("HTTP1", AppProtocol::Http1), ("HTTP2", AppProtocol::H2c)];
 pub(crate) const BALANCING_TYPES: [&str; 3] = ["LeastLoaded", "RoundRobin", "ConsistentHash"];
 /// Each with its variable in a template, or the prefix of that.
 pub(crate) const HASH_KEYS: [(&str, &str); 6] = [
@@ -104,6 +107,9 @@ crd_structs! {
         addresses: Option<Addresses>,
         /// The largest request body, as a size. Larger requests get 413.
         max_body_size: Option<Value> => [minimum(1), number_or("^[1-9][0-9]{0,9}([KMG]i)?$")],
+        /// The largest request body, unless this or a more specific policy has maxBodySize, or an Ingress has a limit. 0 is
+        /// no limit.
+        default_max_body_size: Option<Value> => [minimum(0), number_or("^(0|[1-9][0-9]{0,9}([KMG]i)?)$")],
         /// Requires a user name and a password.
         basic_auth: Option<BasicAuth>,
         /// Requires an API key. The backend gets the client's name, and not the key.
@@ -119,13 +125,18 @@ crd_structs! {
         require: Vec<ClaimRequirement> => [max_items(MAX_CLAIM_RULES)],
         /// Limits on the rate of requests. A request that exceeds one gets 429.
         rate_limits: Vec<RateLimit> => [max_items(MAX_RATE_LIMITS)],
+        /// How clients learn of the rate limits of all policies.
+        rate_limit_response: RateLimitResponse,
         /// The most requests that one client address may have open on one route, at each peer. Further ones get 503.
         max_concurrent_requests: Option<i64> => [within(REQUESTS)],
         /// Responds in place of a backend, after all restrictions have admitted the request.
         direct_response: Option<DirectResponse>,
         /// Redirects a request that all restrictions have admitted, unless its rule has a redirect of its own.
         redirect: Option<Redirect>,
-        /// Changes the path and query that the backend gets, unless the rule changes the path itself.
+        /// Leads clients from plain HTTP to HTTPS.
+        https: Https,
+        /// Changes the path and query that the backend gets, unless the rule changes the path itself. A policy that has it
+        /// must not target an Ingress.
         rewrite: Option<Rewrite>,
         /// Headers that are set on the requests to backends, or removed from them. A name may occur once. Host takes only a
         /// fixed value.
@@ -144,6 +155,9 @@ crd_structs! {
         /// With IngressNginx, a rule's CORS filter works like the annotation enable-cors: any OPTIONS of an allowed origin gets 204,
         /// the backend's other CORS headers are kept, and a * in an origin is one label.
         cors_handling: Option<String> => [one_of(&CORS_HANDLING.map(|(name, _)| name))],
+        /// With false, requests are left out of the access log and of taps. With true, no more specific policy and no
+        /// annotation can leave them out. It does not turn on the log of a Gateway.
+        access_log: Option<bool>,
         /// Compresses responses for clients that accept it.
         compression: Option<Compression>,
         /// Replaces the bodies of error responses. The first page that covers a response is used.
@@ -234,6 +248,13 @@ crd_structs! {
         /// With Count, excess requests are counted and still admitted. The default is Enforce.
         mode: Option<String> => [one_of(&RATE_MODES.map(|(name, _)| name))],
     } => [required(&["requests"])]
+
+    struct RateLimitResponse {
+        /// The status for a request that exceeds a limit. The default is 429.
+        status_code: Option<i64> => [within(ERROR_STATUS)],
+        /// Whether responses have the headers X-RateLimit-* and Retry-After. The default is true.
+        headers: Option<bool>,
+    }
 
     struct RequestKey {
         /// The default is Address.
@@ -336,7 +357,7 @@ crd_structs! {
     ]
 
     struct Retry {
-        /// The most retries after the first attempt.
+        /// The most retries after the first attempt. The default is 1.
         attempts: Option<i64> => [minimum(0)],
         /// The statuses that lead to a retry.
         codes: Option<Vec<i64>> => [unique(), each(status_from(MIN_ERROR_STATUS))],
@@ -345,6 +366,8 @@ crd_structs! {
     }
 
     struct Backend {
+        /// The protocol for the rule's backends, in place of the appProtocol of their ports. A GRPCRoute always uses HTTP2.
+        protocol: Option<String> => [one_of(&BACKEND_PROTOCOLS.map(|(name, _)| name))],
         /// Whether backends get TLS without a check of their certificates. A BackendTLSPolicy takes precedence.
         #[serde(rename = "unverifiedTLS")]
         unverified_tls: Option<bool>,
@@ -425,11 +448,11 @@ crd_structs! {
     ]
 
     struct Ejection {
-        /// The failures after which an endpoint is ejected. 0 disables ejection.
+        /// The failures after which an endpoint is ejected. 0 disables ejection. The default is 5.
         consecutive_failures: Option<i64> => [within(EJECTION_FAILURES)],
-        /// The length of a first ejection.
+        /// The length of a first ejection. The default is 10s.
         duration: Option<String> => [duration_within(EJECTION_TIME)],
-        /// The largest share of the endpoints that is ejected at once.
+        /// The largest share of the endpoints that is ejected at once. The default is 50.
         max_percent: Option<i64> => [within(PERCENT)],
     }
 }

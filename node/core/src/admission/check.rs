@@ -93,7 +93,8 @@ impl<'t> Context<'t> {
 
     fn redirect(self, redirect: &Redirect, request: &dyn Request) -> Outcome<'t> {
         let is_secure = request.is_secure();
-        if redirect.unless_tls && is_secure {
+        let stays_plain = || self.matched.action.redirects_only_tls_hosts() && !request.has_https_listener();
+        if redirect.unless_tls && (is_secure || stays_plain()) {
             return Ok(None);
         }
         if self.matched.action.broken {

@@ -27,6 +27,10 @@ pub trait Request {
     fn has_tls(&self) -> bool;
     /// Whether the client uses TLS, which a trusted proxy may have terminated.
     fn is_secure(&self) -> bool;
+    /// Whether its Gateway has an HTTPS listener for its host. A caller that cannot tell gets the redirect to HTTPS.
+    fn has_https_listener(&self) -> bool {
+        true
+    }
     /// Whether the client has dialled a Service, and not a Gateway.
     fn is_from_mesh(&self) -> bool;
     /// The port that the client dialled.

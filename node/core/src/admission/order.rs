@@ -57,7 +57,10 @@ pub(crate) fn position(filter: &Filter) -> (Group, u8) {
 /// With `declared_order`, the redirects and request changes that precede an access filter join its group, which then
 /// keeps the order of the list. A mirror does not join, because it must see no credential.
 pub(super) fn select(filters: &[Filter], group: Group, declared_order: bool) -> Vec<usize> {
-    let last_access = filters.iter().rposition(|filter| declared_order && position(filter).0 == Group::Access);
+    // A body size is not declared in the list, but added by a policy.
+    let is_declared_access =
+        |filter: &Filter| position(filter).0 == Group::Access && !matches!(filter, Filter::BodySize(_));
+    let last_access = filters.iter().rposition(|filter| declared_order && is_declared_access(filter));
     let place = |index: usize| match (&filters[index], position(&filters[index]), last_access) {
         (_, (Group::Access | Group::Redirect, _), Some(_)) => (Group::Access, 0),
         (Filter::RequestHeaders(_) | Filter::Rewrite(_), _, Some(last)) if index < last => (Group::Access, 0),

@@ -125,7 +125,7 @@ impl Plan {
             policies: action.policies.as_deref(),
             is_broken: action.broken,
             is_ingress: route == Kind::Ingress,
-            is_directory: action.ingress.is_directory,
+            is_directory: action.ingress.is_directory(),
             refuses_trace: action.refuses_trace(),
             keeps_underscores: action.keeps_underscores(),
             has_gateway_steps: GatewayPlan::applies_to(route),

@@ -114,7 +114,7 @@ fn rule(table: &Table) -> Matched<'_> {
 /// The needs of a request in their order, and the reason of its reply.
 fn trace(table: &Table, options: &Options, request: &Sent) -> String {
     let original = rule(table).action;
-    let mut action = original.with_policies(original.policies.clone(), Kind::HttpRoute);
+    let mut action = original.with_policies(original.policies.clone(), Kind::HttpRoute, false);
     action.plan = Plan::of(&action, Kind::HttpRoute, options);
     let mut matched = rule(table);
     matched.action = &action;

@@ -53,13 +53,13 @@ pub const CLIENT_LIMITED: LocalReply = LocalReply::error(
 
 /// The external authentication service returned 403.
 pub const AUTH_DENIED: LocalReply =
-    LocalReply::error(StatusCode::FORBIDDEN, "auth_denied", "the route's authentication service denied this request");
+    LocalReply::error(StatusCode::FORBIDDEN, "auth_denied", "the route's authorization service denied this request");
 
 /// The external authentication service is unreachable or returned an unexpected status.
 pub const AUTH_FAILED: LocalReply = LocalReply::error(
     StatusCode::INTERNAL_SERVER_ERROR,
     "auth_failed",
-    "the route's authentication service is unreachable or returned a status other than 2xx, 401 or 403; check the \
+    "the route's authorization service is unreachable or returned a status other than 2xx, 401 or 403; check the \
      route's auth-url; nothing was sent to the backend",
 );
 
@@ -74,7 +74,7 @@ pub const PASSWORDS_BUSY: LocalReply = LocalReply::error(
 pub const BODY_TOO_LARGE: LocalReply = LocalReply::error(
     StatusCode::PAYLOAD_TOO_LARGE,
     "body_too_large",
-    "the request body is larger than the route allows; check its proxy-body-size or the maxBodySize of its policies",
+    "the request body is larger than the route allows; check its proxy-body-size or the maxBodySize and defaultMaxBodySize of its policies",
 );
 
 /// The rule cannot be served as configured.
@@ -278,8 +278,7 @@ pub const CLIENT_BLOCKED: LocalReply = LocalReply::error(
 pub const RATE_LIMITED: LocalReply = LocalReply::error(
     StatusCode::TOO_MANY_REQUESTS,
     "rate_limited",
-    "this request exceeds a rate limit of the route; nothing was sent to the backend, so it is safe to retry after the \
-     time in Retry-After",
+    "this request exceeds a rate limit of the route; nothing was sent to the backend, so it is safe to retry later",
 );
 
 /// The client presented no certificate.

@@ -134,7 +134,8 @@ impl LocalReply {
     /// Whether the reply reports a failure of the mesh or of a backend, rather than a client error.
     pub fn is_failure(&self) -> bool {
         let clients = [StatusCode::NOT_IMPLEMENTED, StatusCode::HTTP_VERSION_NOT_SUPPORTED];
-        self.status.is_server_error() && !clients.contains(&self.status) && self.reason != CLIENT_LIMITED.reason
+        let is_limited = [CLIENT_LIMITED.reason, RATE_LIMITED.reason].contains(&self.reason);
+        self.status.is_server_error() && !clients.contains(&self.status) && !is_limited
     }
 
     /// Builds the response head and body. The body is empty for redirects and preflights.

@@ -5,10 +5,11 @@ use std::sync::Arc;
 
 use http::{HeaderName, HeaderValue};
 
+use crate::intent::HttpsRedirect;
 use crate::snapshot::{
-    self, AccessRules, AuthorizationRules, AuthorizationTarget, BackendSettings, BodyChanges, CompressionSettings,
-    CookieAttributes, ErrorPage, Filter, HeaderTemplate, HiddenErrors, Key, KeySource, ProviderEndpoints,
-    RetrySettings, Standby, Timeouts, UrlChange,
+    self, AccessRules, AppProtocol, AuthorizationRules, AuthorizationTarget, BackendSettings, BodyChanges,
+    CompressionSettings, CookieAttributes, ErrorPage, Filter, HeaderTemplate, HiddenErrors, Key, KeySource,
+    ProviderEndpoints, RetrySettings, Standby, Timeouts, UrlChange,
 };
 
 /// A RoutePolicy with its references resolved.
@@ -97,6 +98,22 @@ pub struct PolicySettings {
     pub standby: Option<Vec<Standby>>,
     /// `hideErrors`.
     pub hidden_errors: Option<HiddenErrors>,
+    /// `https.redirect`.
+    pub https_redirect: Option<HttpsRedirect>,
+    /// `https.redirectStatusCode`.
+    pub https_redirect_status: Option<u16>,
+    /// `https.strictTransportSecurity`. An empty value sets no header.
+    pub hsts: Option<String>,
+    /// `defaultMaxBodySize`, in bytes. 0 is no limit.
+    pub default_body_size: Option<u64>,
+    /// `rateLimitResponse.statusCode`.
+    pub rate_limit_status: Option<u16>,
+    /// `rateLimitResponse.headers`.
+    pub has_rate_limit_headers: Option<bool>,
+    /// `accessLog`.
+    pub is_logged: Option<bool>,
+    /// `backend.protocol`.
+    pub backend_protocol: Option<AppProtocol>,
 }
 
 impl PolicySettings {

@@ -67,11 +67,13 @@ features! {
     pub CLUSTER_NETWORK_POLICIES = 80;
     /// EgressPolicies.
     pub EGRESS_POLICIES = 81;
+    /// A RoutePolicy's `https.redirect` and `defaultMaxBodySize`.
+    pub RESTRICTING_DEFAULTS = 82;
 }
 
 /// Whether a policy with these needs cannot be enforced on connections. Settings do not apply to those.
 pub(crate) fn needs_http<'a>(needs: impl IntoIterator<Item = &'a u32>) -> bool {
-    needs.into_iter().any(|need| *need != BINDING_SETTINGS)
+    needs.into_iter().any(|need| ![BINDING_SETTINGS, RESTRICTING_DEFAULTS].contains(need))
 }
 
 /// A number that no version supports.

@@ -5,15 +5,20 @@ use std::borrow::Cow;
 use std::fmt;
 use std::sync::{Arc, OnceLock};
 
+use http::StatusCode;
 use smallvec::SmallVec;
 
 use super::applied::{AppliedPolicies, AppliedPolicy, Source};
+use super::ingress_rule::IngressRule;
+use super::policy_filters::{Covered, is_https_redirect};
 use super::settings::MergedSettings;
 use crate::admission::{GatewayPlan, Options, Plan};
 use crate::credential::Reserved;
+use crate::intent::HttpsRedirect;
+use crate::local_reply::{self, LocalReply};
 use crate::snapshot::{
-    AccessRules, Backend, CookieAttributes, CookieFormat, Filter, IngressBehavior, Kind, PathMatch, PolicyScope, Retry,
-    Rule, SessionPersistence, Timeouts,
+    AccessRules, AppProtocol, Backend, CookieAttributes, CookieFormat, Filter, Kind, PolicyScope, Retry,
+    SessionPersistence, Timeouts,
 };
 
 /// The action of a rule, ready to execute.
@@ -43,30 +48,6 @@ pub struct Action {
     /// Whether [`Table::plain_rule`](super::Table::plain_rule) may return it.
     pub(super) is_plain: bool,
     pub(crate) ingress: IngressRule,
-}
-
-/// What one rule of an Ingress does besides its filters.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct IngressRule {
-    /// Its second backend is a canary.
-    pub(super) has_canary: bool,
-    /// A request that lacks only the last slash of its prefix is redirected.
-    pub(crate) is_directory: bool,
-    request_buffering: Option<bool>,
-    cookie: CookieFormat,
-}
-
-impl IngressRule {
-    pub(super) fn new(route: Kind, rule: &Rule, behavior: &IngressBehavior) -> Self {
-        let is_directory =
-            |path: &PathMatch| matches!(path, PathMatch::Prefix(it) if behavior.directories.contains(it));
-        IngressRule {
-            has_canary: route == Kind::Ingress && rule.backends.len() == 2,
-            is_directory: rule.matches.iter().any(|it| is_directory(&it.path)),
-            request_buffering: behavior.request_buffering,
-            cookie: behavior.cookie,
-        }
-    }
 }
 
 /// The settings of a rule that policies can change, as the rule itself has them.
@@ -99,6 +80,41 @@ impl Action {
     /// Whether its backends get TLS even if their Service's port has no TLS settings.
     pub fn uses_unverified_tls(&self) -> bool {
         self.settings().is_some_and(|it| it.uses_unverified_tls == Some(true))
+    }
+
+    /// The protocol of its own backends, if a policy or its Ingress selects one in place of their ports'.
+    #[inline]
+    pub fn backend_protocol(&self) -> Option<AppProtocol> {
+        self.settings().and_then(|it| it.backend_protocol).or(self.ingress.protocol)
+    }
+
+    /// Whether, in a route of this kind, it speaks HTTP/2 whatever the ports of its backends declare.
+    pub fn requires_http2(&self, route: Kind) -> bool {
+        route == Kind::GrpcRoute || self.backend_protocol() == Some(AppProtocol::H2c)
+    }
+
+    /// Whether its requests may appear in the access log and in taps.
+    #[inline]
+    pub fn is_logged(&self) -> bool {
+        self.settings().and_then(|it| it.is_logged).unwrap_or(!self.ingress.is_unlogged())
+    }
+
+    /// The reply to a request that exceeds a policy's rate limit.
+    pub fn rate_limit_reply(&self) -> LocalReply {
+        let status = self.settings().and_then(|it| StatusCode::from_u16(it.rate_limit_status?).ok());
+        local_reply::RATE_LIMITED.with_status(status.unwrap_or(local_reply::RATE_LIMITED.status))
+    }
+
+    /// Whether its responses tell clients about the rate limits of policies.
+    pub fn has_rate_limit_headers(&self) -> bool {
+        self.settings().is_none_or(|it| it.has_rate_limit_headers != Some(false))
+    }
+
+    /// Whether its redirect to HTTPS is that of a policy, and only for the hosts that have an HTTPS listener.
+    pub(crate) fn redirects_only_tls_hosts(&self) -> bool {
+        let own = self.declared.as_ref().and_then(|declared| declared.filters.as_deref());
+        self.settings().is_some_and(|it| it.https_redirect == Some(HttpsRedirect::WithTls))
+            && own.is_some_and(|own| !own.iter().any(is_https_redirect))
     }
 
     /// Whether a policy lets headers with `_` in their name through.
@@ -259,17 +275,28 @@ impl Action {
         }
     }
 
-    /// A copy that has `policies` in place of those that it had.
-    pub(crate) fn with_policies(&self, policies: Option<Arc<AppliedPolicies>>, route: Kind) -> Action {
+    /// A copy that has `policies` in place of those that it had. With `is_challenge`, it only solves HTTP-01 challenges.
+    pub(crate) fn with_policies(
+        &self,
+        policies: Option<Arc<AppliedPolicies>>,
+        route: Kind,
+        is_challenge: bool,
+    ) -> Action {
         let mut own = self.declared();
         let outer = policies.as_deref();
         let declared = own.filters.take().unwrap_or_else(|| self.filters.clone());
-        let filters = outer.map_or_else(|| declared.clone(), |outer| outer.added.apply(&declared, route));
+        let has_filter = |own: &[Filter], test: fn(&Filter) -> bool| {
+            outer.is_some_and(|outer| outer.filters().any(test)) || own.iter().any(test)
+        };
+        let inherited = self.ingress.inherited();
+        let authenticates = has_filter(&declared, Filter::authenticates);
+        let covered = Covered { route, is_challenge, authenticates, inherits_balancing: inherited.balancing };
+        let filters = outer.map_or_else(|| declared.clone(), |outer| outer.added.apply(&declared, covered));
         own.filters = (filters != declared).then_some(declared);
-        let merged = outer.map(|outer| outer.merged().with_rule(own.timeouts, own.retry.clone(), &self.filters));
+        let merged = outer.map(|outer| outer.merged().with_rule(&own, &filters, inherited));
         let timeouts = merged.as_ref().map_or(own.timeouts, |merged| merged.timeouts());
         let retry = merged.map_or_else(|| own.retry.clone(), |merged| merged.retry());
-        let guarded = outer.into_iter().flat_map(AppliedPolicies::filters).chain(&self.filters).any(Filter::is_guard);
+        let guarded = has_filter(&filters, Filter::is_guard);
         Action {
             filters,
             beside: RuleExtension::default(),

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use super::policy_filters::{self, PolicyFilters};
 use super::settings::{MergedSettings, SettingsLayer};
 use crate::admission::plain::{is_plain_access, is_plain_filter};
+use crate::header_value;
 use crate::resource::{PolicySettings, RoutePolicy};
 use crate::snapshot::{
     self, AccessRules, BackendSettings, Coding, CodingSettings, Compression, ErrorPage, Filter, Key, PolicyScope,
@@ -97,10 +98,15 @@ impl Sources {
 
     /// The policies whose settings apply, from the lowest to the highest precedence.
     fn settings(&self) -> impl DoubleEndedIterator<Item = SettingsLayer<'_>> {
-        self.policies
-            .iter()
-            .filter(|_| !self.opaque)
-            .map(|source| SettingsLayer { policy: &source.applied.key, settings: &source.details.settings })
+        self.policies.iter().filter(|_| !self.opaque).map(|Source { applied, details, .. }| SettingsLayer {
+            policy: &applied.key,
+            settings: &details.settings,
+            body_limit: applied.policy.filters.iter().find_map(|filter| match filter {
+                Filter::BodySize(bytes) => Some(*bytes),
+                _ => None,
+            }),
+            has_exemptions: !details.access.exemptions.is_empty(),
+        })
     }
 
     /// The error pages with their policies, in the order in which they are tried.
@@ -243,7 +249,8 @@ fn response_headers(merged: &MergedSettings) -> Option<ResponseDefaults> {
         let text = value.as_ref().map(|value| String::from_utf8_lossy(value.as_bytes())).unwrap_or_default();
         set.push((name.clone(), Template::literal(&text)));
     }
-    (!set.is_empty()).then(|| ResponseDefaults { set, ..ResponseDefaults::default() })
+    let hsts = merged.hsts.as_deref().filter(|value| !value.is_empty()).and_then(header_value::from_text);
+    (!set.is_empty() || hsts.is_some()).then(|| ResponseDefaults { set, hsts, ..ResponseDefaults::default() })
 }
 
 fn backend(merged: &MergedSettings) -> BackendSettings {

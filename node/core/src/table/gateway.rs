@@ -187,6 +187,11 @@ impl GatewayEntry {
         self.at(position)
     }
 
+    /// The TCP ports of its listeners.
+    pub(super) fn ports(&self) -> impl Iterator<Item = u16> {
+        self.index.ports.iter().map(|port| port.number)
+    }
+
     /// The listener for the hosts whose TLS a class passes through.
     pub(super) fn passthrough(&self) -> Option<&ListenerEntry> {
         self.at(self.index.passthrough?)

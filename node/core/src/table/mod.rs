@@ -18,6 +18,7 @@ mod head_sizes;
 mod host;
 mod inference_pools;
 mod ingress_hosts;
+mod ingress_rule;
 mod inspection;
 mod key_scope;
 mod layer4;

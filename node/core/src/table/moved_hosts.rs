@@ -5,10 +5,11 @@ use http::{HeaderMap, Method, StatusCode, request};
 use super::gateway::GatewayEntry;
 use super::ingress_hosts::is_class;
 use super::nginx::HEALTH_PATH;
+use super::policy_filters::is_challenge;
 use super::{Decision, RequestHead, Table};
 use crate::admission::CHALLENGES;
 use crate::sanitize::{self, path::normalise};
-use crate::snapshot::{HostPattern, Key, MovedHosts, PathMatch, Protocol};
+use crate::snapshot::{HostPattern, Key, MovedHosts, Protocol};
 
 /// The successor's port on a node outside its set. No listener has it, so the host is not served there.
 const NO_PORT: u16 = 0;
@@ -105,9 +106,4 @@ fn is_moved(moved: &MovedHosts, class: &GatewayEntry, host: &str) -> bool {
     let is_covered = moved.hosts.contains(&format!("*.{parent}"))
         || moved.hosts.contains("*") && !is_declared(HostPattern::WildcardOneLabel(parent.to_owned()));
     is_covered && !is_declared(HostPattern::Exact(host.to_owned()))
-}
-
-pub(super) fn is_challenge(path: &PathMatch) -> bool {
-    matches!(path, PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::TextPrefix(text)
-        if text.starts_with(CHALLENGES))
 }

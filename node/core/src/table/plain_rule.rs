@@ -71,9 +71,10 @@ impl Action {
             retry: _,
             beside: _,
             declared: _,
-            ingress: _,
+            ingress,
         } = self;
         matches!(route, Kind::HttpRoute | Kind::Ingress | Kind::IMPLICIT_ROUTE)
+            && ingress.protocol.is_none()
             && policies.as_deref().is_none_or(AppliedPolicies::are_plain)
             && session.is_none()
             && !broken

@@ -5,12 +5,15 @@ use std::sync::Arc;
 use http::HeaderName;
 
 use super::settings::MergedSettings;
+use crate::admission::CHALLENGES;
+use crate::intent::HttpsRedirect;
 use crate::route_regex::RegexCache;
 use crate::snapshot::rules::{
     AfterRewrite, HeaderAction, HeaderRule, Pattern, Replacement, RequestRules, SUCCESSES, Statement, Substitution,
 };
 use crate::snapshot::{
-    BodyChanges, ErrorBackend, ErrorPages, Filter, HeaderTemplate, HiddenErrors, Kind, Rewrite, UrlChange,
+    BodyChanges, ErrorBackend, ErrorPages, Filter, HeaderTemplate, HiddenErrors, Kind, PathMatch, Redirect, Rewrite,
+    UrlChange,
 };
 use crate::template::Template;
 
@@ -23,6 +26,24 @@ pub(super) struct PolicyFilters {
     settings: RequestRules,
     has_nginx_cors: bool,
     hidden_errors: Option<Filter>,
+    https_redirect: Option<Filter>,
+    /// Whether that redirect also applies to requests without a route.
+    redirects_unrouted: bool,
+    body_size: Option<Filter>,
+    has_balancing: bool,
+}
+
+/// What decides whether a rule gets a policy's filter.
+#[derive(Clone, Copy)]
+pub(super) struct Covered {
+    /// The kind of its route. The rules of a listener have the Gateway as their route.
+    pub(super) route: Kind,
+    /// It only solves HTTP-01 challenges, which must work before there is a certificate.
+    pub(super) is_challenge: bool,
+    /// A filter of the rule or of a policy asks for credentials.
+    pub(super) authenticates: bool,
+    /// Its balancing is only the default of its IngressClass.
+    pub(super) inherits_balancing: bool,
 }
 
 impl PolicyFilters {
@@ -46,19 +67,23 @@ impl PolicyFilters {
             },
             has_nginx_cors: merged.has_nginx_cors == Some(true),
             hidden_errors: merged.hidden_errors.as_ref().map(pages_without_backend),
+            https_redirect: https_redirect(merged),
+            redirects_unrouted: merged.https_redirect == Some(HttpsRedirect::Always),
+            body_size: merged.default_body_size.filter(|bytes| *bytes > 0).map(Filter::BodySize),
+            has_balancing: merged.balancing.is_some(),
         })
     }
 
-    /// A rule's filters with those of the policies. Its own redirect, rewrite or error pages take precedence.
-    pub(super) fn apply(&self, own: &[Filter], route: Kind) -> Box<[Filter]> {
+    /// A rule's filters with those of the policies. Its own redirects, rewrite, body size or error pages take precedence.
+    pub(super) fn apply(&self, own: &[Filter], rule: Covered) -> Box<[Filter]> {
         let redirects = own.iter().any(|filter| matches!(filter, Filter::Redirect(to) if !to.unless_tls));
         let rewrites = own.iter().any(|filter| matches!(filter, Filter::Rewrite(Rewrite { path: Some(_), .. })));
         let redirect = self.redirect.iter().filter(|_| !redirects);
         // An Ingress exempts some paths from its authentication, and a rewrite could lead from those to any other.
-        let rewrite = self.rewrite.iter().filter(|_| !redirects && !rewrites && route != Kind::Ingress);
+        let rewrite = self.rewrite.iter().filter(|_| !redirects && !rewrites && rule.route != Kind::Ingress);
         let mut added = self.settings.clone();
         added.path.extend(redirect.chain(rewrite).cloned());
-        let mut filters = own.to_vec();
+        let mut filters = self.with_defaults(own, rule);
         for filter in &mut filters {
             match filter {
                 Filter::Cors(cors) => cors.narrow_wildcards |= self.has_nginx_cors,
@@ -73,6 +98,35 @@ impl PolicyFilters {
         filters.extend(self.hidden_errors.clone().filter(|_| !has_pages));
         filters.into()
     }
+
+    /// A rule's filters with the redirect to HTTPS and the default body size, and without a balancing that is overridden.
+    fn with_defaults(&self, own: &[Filter], rule: Covered) -> Vec<Filter> {
+        let is_routed = rule.route != Kind::Gateway;
+        let is_redirected = (is_routed || self.redirects_unrouted || rule.authenticates) && !rule.is_challenge;
+        let redirect = self.https_redirect.iter().filter(|_| is_redirected && !own.iter().any(is_https_redirect));
+        let has_body_size = own.iter().any(|filter| matches!(filter, Filter::BodySize(_)));
+        let body_size = self.body_size.iter().filter(|_| is_routed && !has_body_size);
+        let is_overridden =
+            |filter: &Filter| rule.inherits_balancing && self.has_balancing && matches!(filter, Filter::Balancing(_));
+        redirect.chain(body_size).chain(own.iter().filter(|filter| !is_overridden(filter))).cloned().collect()
+    }
+}
+
+/// Whether a match is only for HTTP-01 challenges.
+pub(super) fn is_challenge(path: &PathMatch) -> bool {
+    matches!(path, PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::TextPrefix(text)
+        if text.starts_with(CHALLENGES))
+}
+
+/// Whether a filter redirects only the requests without TLS.
+pub(super) fn is_https_redirect(filter: &Filter) -> bool {
+    matches!(filter, Filter::Redirect(to) if to.unless_tls)
+}
+
+fn https_redirect(merged: &MergedSettings) -> Option<Filter> {
+    merged.https_redirect.filter(|when| *when != HttpsRedirect::Never)?;
+    let (scheme, status) = (Some("https".to_owned()), merged.https_redirect_status.unwrap_or(308));
+    Some(Filter::Redirect(Redirect { scheme, status, unless_tls: true, ..Redirect::default() }))
 }
 
 /// Adds statements to those of snippets. A path inherits the host's added headers and replacements only while it has

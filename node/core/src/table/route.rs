@@ -5,9 +5,10 @@ use std::sync::Arc;
 use http::{HeaderMap, HeaderName, Method};
 use smallvec::SmallVec;
 
-use super::action::IngressRule;
 use super::applied::AppliedPolicies;
+use super::ingress_rule::IngressRule;
 use super::mismatch::Mismatch;
+use super::policy_filters::is_challenge;
 use super::rpc::RpcNames;
 use super::{Action, FEATURES, RequestHead, RuleExtension, query};
 use crate::filter::MatchedPath;
@@ -317,7 +318,7 @@ impl CompiledRule {
                 declared: None,
                 plan: None,
                 is_plain: false,
-                ingress: IngressRule::new(key.kind, rule, &route.ingress),
+                ingress: IngressRule::new(key.kind, rule, number, &route.ingress),
             }
             .planned(key.kind),
         })
@@ -351,8 +352,9 @@ impl CompiledRule {
 
     /// A copy that has `policies` in place of those that it had.
     pub(super) fn with_policies(&self, policies: Option<Arc<AppliedPolicies>>) -> Self {
+        let is_challenge = self.matches.iter().all(|it| is_challenge(&it.path));
         CompiledRule {
-            action: self.action.with_policies(policies, self.route.kind),
+            action: self.action.with_policies(policies, self.route.kind, is_challenge),
             route: self.route.clone(),
             number: self.number,
             generation: self.generation,

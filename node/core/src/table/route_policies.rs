@@ -71,7 +71,7 @@ pub struct PortCheck {
     pub check: HealthCheck,
     /// Whether the rule sends TLS even if the port has no TLS settings.
     pub uses_unverified_tls: bool,
-    /// Whether the rule is in a GRPCRoute, and so uses HTTP/2 whatever the port declares.
+    /// Whether the rule is in a GRPCRoute or selects that protocol, and so uses HTTP/2 whatever the port declares.
     pub is_grpc_route: bool,
 }
 
@@ -233,7 +233,7 @@ fn health_checks(rule: &CompiledRule) -> impl Iterator<Item = PortCheck> {
             port: *port,
             check: check.clone(),
             uses_unverified_tls: rule.action.uses_unverified_tls(),
-            is_grpc_route: rule.route.kind == Kind::GrpcRoute,
+            is_grpc_route: rule.action.requires_http2(rule.route.kind),
         }),
         _ => None,
     })

@@ -5,11 +5,13 @@ use std::time::Duration;
 
 use http::{HeaderName, HeaderValue};
 
+use super::action::DeclaredSettings;
 use super::setting_text::{balancing, duration, header_value, health_check, list, size};
+use crate::intent::HttpsRedirect;
 use crate::resource::PolicySettings;
 use crate::snapshot::{
-    Balancing, BodyChanges, Coding, CookieAttributes, Filter, HeaderTemplate, HealthCheck, HiddenErrors, Key, Retry,
-    RetrySettings, Standby, Timeouts, UrlChange,
+    AppProtocol, Balancing, BodyChanges, Coding, CookieAttributes, Filter, HeaderTemplate, HealthCheck, HiddenErrors,
+    Inherited, Key, Retry, RetrySettings, Standby, Timeouts, UrlChange,
 };
 
 /// The default of `retry.attempts`, as for an HTTPRoute.
@@ -61,6 +63,14 @@ settings! {
     "refuseTrace" => refuses_trace: bool = settings.refuses_trace, plain;
     "underscoresInHeaders" => keeps_underscores: bool = settings.keeps_underscores, plain;
     "corsHandling" => has_nginx_cors: bool = settings.has_nginx_cors, cors_handling;
+    "https.redirect" => https_redirect: HttpsRedirect = settings.https_redirect, https_redirect;
+    "https.redirectStatusCode" => https_redirect_status: u16 = settings.https_redirect_status, plain;
+    "https.strictTransportSecurity" => hsts: String = settings.hsts, plain;
+    "defaultMaxBodySize" => default_body_size: u64 = settings.default_body_size, size;
+    "rateLimitResponse.statusCode" => rate_limit_status: u16 = settings.rate_limit_status, plain;
+    "rateLimitResponse.headers" => has_rate_limit_headers: bool = settings.has_rate_limit_headers, plain;
+    "accessLog" => is_logged: bool = settings.is_logged, plain;
+    "backend.protocol" => backend_protocol: AppProtocol = settings.backend_protocol, protocol;
     "backend.unverifiedTLS" => uses_unverified_tls: bool = settings.uses_unverified_tls, plain;
     "backend.standby" => standby: Vec<Standby> = settings.standby, list;
     "timeouts.request" => request_timeout: Duration = settings.timeouts.request, duration;
@@ -100,14 +110,31 @@ pub struct SettingLine {
 pub(super) struct SettingsLayer<'a> {
     pub(super) policy: &'a Key,
     pub(super) settings: &'a PolicySettings,
+    /// The policy's `maxBodySize`.
+    pub(super) body_limit: Option<u64>,
+    /// Whether some requests are exempt from the policy's restrictions.
+    pub(super) has_exemptions: bool,
 }
 
 impl MergedSettings {
     /// Merges policies, given from the lowest to the highest precedence.
     pub(super) fn of<'a>(layers: impl Iterator<Item = SettingsLayer<'a>>) -> Self {
         let mut merged = MergedSettings::default();
-        for SettingsLayer { policy, settings } in layers {
-            merged.override_fields(Some(policy), settings);
+        for SettingsLayer { policy, settings, body_limit, has_exemptions } in layers {
+            if merged.is_logged == Some(true) && settings.is_logged.is_some() {
+                // A route's owner must not take it out of a log that the Gateway's operator requires.
+                merged.override_fields(Some(policy), &PolicySettings { is_logged: None, ..settings.clone() });
+            } else {
+                merged.override_fields(Some(policy), settings);
+            }
+            match body_limit {
+                Some(_) if !has_exemptions => merged.default_body_size = None,
+                // An exemption must not leave requests without any limit, where they had a default.
+                Some(limit) if settings.default_body_size.is_none() => {
+                    merged.default_body_size = merged.default_body_size.filter(|bytes| *bytes > 0).and(Some(limit));
+                }
+                _ => {}
+            }
             for (name, value) in &settings.response_headers {
                 merged.claim_response_header(name.as_str(), policy);
                 merged.response_headers.push((name.clone(), value.clone()));
@@ -130,15 +157,18 @@ impl MergedSettings {
         merged
     }
 
-    /// Adds what a rule sets itself, which takes precedence. Its `retry` replaces that of the policies as a whole.
-    pub(super) fn with_rule(&self, timeouts: Timeouts, retry: Option<Retry>, filters: &[Filter]) -> Cow<'_, Self> {
+    /// Adds what a rule sets itself, which takes precedence unless the rule has only `inherited` it. Its `retry` replaces
+    /// that of the policies as a whole.
+    pub(super) fn with_rule(&self, rule: &DeclaredSettings, filters: &[Filter], inherited: Inherited) -> Cow<'_, Self> {
         let mut merged = Cow::Borrowed(self);
-        let mut own = PolicySettings { timeouts, ..PolicySettings::default() };
+        let mut own = PolicySettings { timeouts: rule.timeouts, ..PolicySettings::default() };
+        own.timeouts.idle.take_if(|_| inherited.idle_timeout && self.idle_timeout.is_some());
+        own.timeouts.send.take_if(|_| inherited.send_timeout && self.send_timeout.is_some());
         own.backend.balancing = filters.iter().find_map(|filter| match filter {
             Filter::Balancing(how) => Some(how.clone()),
             _ => None,
         });
-        if let Some(Retry { attempts, codes, backoff }) = retry {
+        if let Some(Retry { attempts, codes, backoff }) = rule.retry.clone() {
             merged.to_mut().retry_backoff = None;
             own.retry = RetrySettings { attempts: Some(attempts), codes: Some(codes), backoff };
         }
@@ -225,6 +255,19 @@ fn header_names(headers: Vec<HeaderTemplate>) -> String {
 
 fn cors_handling(is_nginx: bool) -> String {
     if is_nginx { "IngressNginx" } else { "Standard" }.to_owned()
+}
+
+fn https_redirect(when: HttpsRedirect) -> String {
+    let name = match when {
+        HttpsRedirect::Always => "Always",
+        HttpsRedirect::WithTls => "WithListener",
+        HttpsRedirect::Never => "Never",
+    };
+    name.to_owned()
+}
+
+fn protocol(protocol: AppProtocol) -> String {
+    if protocol == AppProtocol::H2c { "HTTP2" } else { "HTTP1" }.to_owned()
 }
 
 fn plain(value: impl ToString) -> String {

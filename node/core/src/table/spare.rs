@@ -28,7 +28,7 @@ impl Action {
 
     /// The backend that an entry of `backend.standby` names. Its weight must be 0, and it must not be an Ingress's canary.
     pub(super) fn standby(&self, standby: &Standby) -> Option<(usize, &Backend)> {
-        let mut backends = self.backends.iter().enumerate().filter(|_| !self.ingress.has_canary);
+        let mut backends = self.backends.iter().enumerate().filter(|_| !self.ingress.has_canary());
         backends.find(|(_, backend)| backend.weight == 0 && standby.names(&backend.target))
     }
 
@@ -44,7 +44,7 @@ impl Action {
     #[inline]
     pub fn canary_fallback(&self) -> Option<&Backend> {
         let [main, canary] = self.backends.as_slice() else { return None };
-        (self.ingress.has_canary && matches!(canary.target, BackendTarget::Service { .. })).then_some(main)
+        (self.ingress.has_canary() && matches!(canary.target, BackendTarget::Service { .. })).then_some(main)
     }
 }
 
@@ -112,6 +112,7 @@ impl Table {
     /// Whether a request is a gRPC call to a backend that can serve one. Its client could not read an error page.
     pub fn is_rpc(&self, action: &Action, headers: &HeaderMap) -> bool {
         let speaks_http2 = |backend: &Backend| match &backend.target {
+            _ if let Some(protocol) = action.backend_protocol() => protocol == AppProtocol::H2c,
             BackendTarget::External(target) => target.app == AppProtocol::H2c,
             _ => self.resolve(backend).is_some_and(|(.., port)| port.app == AppProtocol::H2c),
         };

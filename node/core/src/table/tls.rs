@@ -7,10 +7,16 @@ use super::listening::as_certificate;
 use crate::resource::Resource;
 use crate::session;
 use crate::snapshot::{
-    BackendTls, Certificate, ClientValidation, ClientValidationMode, Key, Kind, Listener, TrustBundle,
+    BackendTls, Certificate, ClientValidation, ClientValidationMode, Key, Kind, Listener, Protocol, TrustBundle,
 };
 
 impl Table {
+    /// Whether an HTTPS listener of a Gateway serves a host, on any port.
+    pub fn serves_https(&self, gateway: &Key, host: &str) -> bool {
+        let ports = self.gateways.get(gateway).into_iter().flat_map(|entry| entry.ports());
+        ports.filter_map(|port| self.select_listener(gateway, port, host)).any(|(_, it)| it.protocol == Protocol::Https)
+    }
+
     /// The listener that `sni` selects on a Gateway's port: the one with the most specific matching hostname. A TLS
     /// host counts as a listener.
     pub fn listener(&self, gateway: &Key, port: u16, sni: Option<&str>) -> Option<&Listener> {

@@ -1,7 +1,10 @@
 //! The settings of a RoutePolicy that travel as extensions.
 
+use meshgate_core::intent::HttpsRedirect;
 use meshgate_core::resource::PolicySettings;
-use meshgate_core::snapshot::{BodyChanges, HeaderTemplate, HiddenErrors, Standby, TextReplacement, UrlChange};
+use meshgate_core::snapshot::{
+    AppProtocol, BodyChanges, HeaderTemplate, HiddenErrors, Standby, TextReplacement, UrlChange,
+};
 use prost::Message;
 
 use super::cookie_attributes::{self, CookieMessage};
@@ -38,7 +41,26 @@ pub(super) struct SettingsMessage {
     keeps_underscores: Option<bool>,
     #[prost(message, optional, tag = "15")]
     standby: Option<StandbysMessage>,
+    /// The index in [`HTTPS_REDIRECTS`].
+    #[prost(uint32, optional, tag = "16")]
+    https_redirect: Option<u32>,
+    #[prost(uint32, optional, tag = "17")]
+    https_redirect_status: Option<u32>,
+    #[prost(string, optional, tag = "18")]
+    hsts: Option<String>,
+    #[prost(uint64, optional, tag = "19")]
+    default_body_size: Option<u64>,
+    #[prost(uint32, optional, tag = "20")]
+    rate_limit_status: Option<u32>,
+    #[prost(bool, optional, tag = "21")]
+    has_rate_limit_headers: Option<bool>,
+    #[prost(bool, optional, tag = "22")]
+    is_logged: Option<bool>,
+    #[prost(bool, optional, tag = "23")]
+    uses_http2: Option<bool>,
 }
+
+const HTTPS_REDIRECTS: [HttpsRedirect; 3] = [HttpsRedirect::Never, HttpsRedirect::WithTls, HttpsRedirect::Always];
 
 #[derive(Message)]
 struct StandbysMessage {
@@ -140,6 +162,14 @@ pub(super) fn encode(settings: &PolicySettings) -> SettingsMessage {
         keeps_underscores: settings.keeps_underscores,
         has_nginx_cors: settings.has_nginx_cors,
         uses_unverified_tls: settings.uses_unverified_tls,
+        https_redirect: (0..).zip(HTTPS_REDIRECTS).find(|(_, it)| Some(*it) == settings.https_redirect).map(|it| it.0),
+        https_redirect_status: settings.https_redirect_status.map(u32::from),
+        hsts: settings.hsts.clone(),
+        default_body_size: settings.default_body_size,
+        rate_limit_status: settings.rate_limit_status.map(u32::from),
+        has_rate_limit_headers: settings.has_rate_limit_headers,
+        is_logged: settings.is_logged,
+        uses_http2: settings.backend_protocol.map(|it| it == AppProtocol::H2c),
         hidden_errors: settings
             .hidden_errors
             .clone()
@@ -164,6 +194,16 @@ pub(super) fn decode(message: SettingsMessage, settings: &mut PolicySettings) {
     settings.keeps_underscores = message.keeps_underscores;
     settings.has_nginx_cors = message.has_nginx_cors;
     settings.uses_unverified_tls = message.uses_unverified_tls;
+    // A later version's value may ask for more redirects than this one knows.
+    let redirect = |index: u32| HTTPS_REDIRECTS.get(index as usize).copied().unwrap_or(HttpsRedirect::Always);
+    settings.https_redirect = message.https_redirect.map(redirect);
+    settings.https_redirect_status = message.https_redirect_status.and_then(|status| status.try_into().ok());
+    settings.hsts = message.hsts;
+    settings.default_body_size = message.default_body_size;
+    settings.rate_limit_status = message.rate_limit_status.and_then(|status| status.try_into().ok());
+    settings.has_rate_limit_headers = message.has_rate_limit_headers;
+    settings.is_logged = message.is_logged;
+    settings.backend_protocol = message.uses_http2.map(|it| if it { AppProtocol::H2c } else { AppProtocol::Http1 });
     settings.hidden_errors = message.hidden_errors.map(|it| {
         HiddenErrors::new(it.codes.into_iter().filter_map(|code| code.try_into().ok()).collect(), it.intercept)
     });

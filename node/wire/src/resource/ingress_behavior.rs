@@ -13,6 +13,18 @@ pub(super) struct BehaviorMessage {
     has_expires: bool,
     #[prost(string, repeated, tag = "4")]
     directories: Vec<String>,
+    #[prost(bool, tag = "5")]
+    is_unlogged: bool,
+    #[prost(bool, tag = "6")]
+    inherits_idle_timeout: bool,
+    #[prost(bool, tag = "7")]
+    inherits_send_timeout: bool,
+    #[prost(bool, tag = "8")]
+    inherits_balancing: bool,
+    #[prost(uint32, repeated, tag = "9")]
+    http1_rules: Vec<u32>,
+    #[prost(uint32, repeated, tag = "10")]
+    http2_rules: Vec<u32>,
 }
 
 pub(super) fn encode(behavior: &IngressBehavior) -> BehaviorMessage {
@@ -21,6 +33,12 @@ pub(super) fn encode(behavior: &IngressBehavior) -> BehaviorMessage {
         omits_same_site: behavior.cookie.omits_same_site,
         has_expires: behavior.cookie.has_expires,
         directories: behavior.directories.clone(),
+        is_unlogged: behavior.is_unlogged,
+        inherits_idle_timeout: behavior.inherited.idle_timeout,
+        inherits_send_timeout: behavior.inherited.send_timeout,
+        inherits_balancing: behavior.inherited.balancing,
+        http1_rules: behavior.http1_rules.clone(),
+        http2_rules: behavior.http2_rules.clone(),
     }
 }
 
@@ -30,5 +48,11 @@ pub(super) fn decode(message: BehaviorMessage) -> IngressBehavior {
     behavior.cookie.omits_same_site = message.omits_same_site;
     behavior.cookie.has_expires = message.has_expires;
     behavior.directories = message.directories;
+    behavior.is_unlogged = message.is_unlogged;
+    behavior.inherited.idle_timeout = message.inherits_idle_timeout;
+    behavior.inherited.send_timeout = message.inherits_send_timeout;
+    behavior.inherited.balancing = message.inherits_balancing;
+    behavior.http1_rules = message.http1_rules;
+    behavior.http2_rules = message.http2_rules;
     behavior
 }

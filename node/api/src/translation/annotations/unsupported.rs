@@ -47,7 +47,6 @@ const PER_PEER: &str = "tracing is configured per peer, under traces in its conf
 /// any ingress-nginx 1.x that meshgate does not read must be in one of these lists.
 const IGNORED: &[(&str, &str)] = &[
     ("connection-proxy-header", "connections to pods are kept alive, and upgraded when the client asks for that"),
-    ("enable-access-log", "use GatewayParameters to turn the access log on or off for a Gateway"),
     ("enable-influxdb", NO_INFLUXDB),
     ("enable-opentelemetry", PER_PEER),
     ("enable-opentracing", PER_PEER),
@@ -85,7 +84,6 @@ fn is_off(value: &str) -> bool {
 fn is_usual(name: &str, value: &str) -> bool {
     match (name, &*value.trim().to_ascii_lowercase()) {
         ("proxy-http-version", "1.1") | ("connection-proxy-header", "keep-alive" | "upgrade") => true,
-        ("enable-access-log", value) => boolean(value) != Some(false),
         _ => is_off(value),
     }
 }

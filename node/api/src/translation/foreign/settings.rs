@@ -152,8 +152,9 @@ const MIDDLEWARE: Settings = &[
     ("passTLSClientCert", "GatewayParameters forwardClientCertificate"),
     ("chain", "several ExtensionRef filters that name RoutePolicies"),
     ("headers.customRequestHeaders", "RoutePolicy requestHeaders"),
+    ("headers.stsSeconds headers.stsIncludeSubdomains headers.stsPreload", "RoutePolicy https.strictTransportSecurity"),
     (
-        "headers.customResponseHeaders headers.stsSeconds headers.stsIncludeSubdomains headers.stsPreload \
+        "headers.customResponseHeaders \
          headers.forceSTSHeader headers.frameDeny headers.customFrameOptionsValue headers.contentTypeNosniff \
          headers.browserXssFilter headers.customBrowserXSSValue headers.contentSecurityPolicy \
          headers.contentSecurityPolicyReportOnly headers.referrerPolicy headers.permissionsPolicy",
@@ -166,7 +167,7 @@ const MIDDLEWARE: Settings = &[
         CORS,
     ),
     ("headers.allowedHosts", "the hostnames of the route"),
-    ("headers.sslRedirect", REDIRECT),
+    ("headers.sslRedirect", "RoutePolicy https.redirect"),
 ];
 
 const TLS_OPTION: Settings = &[("minVersion", MIN_TLS), ("maxVersion", MAX_TLS), ("clientAuth", CLIENT_CERTIFICATES)];

@@ -62,14 +62,37 @@ pub(super) fn redirect(item: types::Redirect, check: &mut Checker) -> UrlChange 
     if keeps_query && item.to.contains('#') {
         check.refuse(code::CONFLICT, "spec.redirect.to", "has a fragment, so keepQuery must be false");
     }
-    let status = item.status_code.unwrap_or(302);
-    if !matches!(status, 301..=303 | 307 | 308) {
-        check.refuse(code::VALUE, "spec.redirect.statusCode", "must be 301, 302, 303, 307 or 308");
-    }
+    let status = redirect_status("spec.redirect.statusCode", item.status_code.unwrap_or(302), check);
     let mut change = url_change("spec.redirect", item.regex, item.to, check);
     change.drops_query = !keeps_query;
-    change.status = u16::try_from(status).ok();
+    change.status = status;
     change
+}
+
+fn redirect_status(field: &str, status: i64, check: &mut Checker) -> Option<u16> {
+    if !matches!(status, 301..=303 | 307 | 308) {
+        check.refuse(code::VALUE, field, "must be 301, 302, 303, 307 or 308");
+    }
+    u16::try_from(status).ok()
+}
+
+pub(super) fn add_https(item: types::Https, settings: &mut PolicySettings, check: &mut Checker) {
+    const HSTS: StringConstraints = StringConstraints {
+        test: |text| {
+            let is_max_age = |directive: &str| {
+                let seconds = directive.trim().to_ascii_lowercase().strip_prefix("max-age=").map(str::to_owned);
+                seconds.is_some_and(|seconds| seconds.trim_matches('"').parse::<u64>().is_ok())
+            };
+            text.bytes().all(|byte| byte.is_ascii_graphic() || byte == b' ') && text.split(';').any(is_max_age)
+        },
+        max: types::MAX_TEXT,
+        allowed: "browsers need max-age in seconds, as in max-age=31536000; includeSubDomains",
+    };
+    settings.https_redirect = check.choice("spec.https.redirect", item.redirect.as_deref(), &types::HTTPS_REDIRECTS);
+    settings.https_redirect_status =
+        item.redirect_status_code.and_then(|status| redirect_status("spec.https.redirectStatusCode", status, check));
+    settings.hsts = item.strict_transport_security.map(|value| value.trim().to_owned());
+    check.optional("spec.https.strictTransportSecurity", settings.hsts.as_deref().filter(|it| !it.is_empty()), &HSTS);
 }
 
 fn url_change(at: &str, regex: Option<String>, to: String, check: &mut Checker) -> UrlChange {

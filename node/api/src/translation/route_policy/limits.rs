@@ -1,8 +1,9 @@
-//! The `addresses`, `maxBodySize`, `rateLimits` and `maxConcurrentRequests` of a RoutePolicy.
+//! The limits of a RoutePolicy: on addresses, body sizes, rates and concurrent requests.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use meshgate_core::resource::PolicySettings;
 use meshgate_core::snapshot::{ClientLimits, ClientRanges, Filter, RateLimit, RateLimitKey};
 use serde_json::Value;
 
@@ -30,6 +31,19 @@ pub(super) fn filters(
     let filter = |limit: RateLimit| Filter::RateLimit(Arc::new(limit));
     let filters = addresses.into_iter().chain(early.into_iter().map(filter)).chain(body_size.map(Filter::BodySize));
     filters.chain(late.into_iter().map(filter)).collect()
+}
+
+/// Adds `defaultMaxBodySize` and `rateLimitResponse`.
+pub(super) fn add_settings(
+    default_body_size: Option<&Value>,
+    response: &types::RateLimitResponse,
+    settings: &mut PolicySettings,
+    check: &mut Checker,
+) {
+    settings.default_body_size = default_body_size.and_then(|it| fields::size("spec.defaultMaxBodySize", it, check));
+    let status = check.number("spec.rateLimitResponse.statusCode", response.status_code, types::ERROR_STATUS);
+    settings.rate_limit_status = status.and_then(|status| status.try_into().ok());
+    settings.has_rate_limit_headers = response.headers;
 }
 
 pub(super) fn concurrency(most: Option<i64>, check: &mut Checker) -> Option<Filter> {

@@ -1,5 +1,7 @@
 //! The fields of a RoutePolicy that change URLs, headers and bodies, with their bounds.
 
+use meshgate_core::intent::HttpsRedirect;
+
 use super::*;
 
 pub(crate) const MAX_REPLACEMENTS: usize = 16;
@@ -7,8 +9,21 @@ pub(crate) const MAX_REPLACEMENTS: usize = 16;
 pub(crate) const MAX_REPLACED_TEXT: usize = 4096;
 /// Each with whether it is that of ingress-nginx.
 pub(crate) const CORS_HANDLING: [(&str, bool); 2] = [("Standard", false), ("IngressNginx", true)];
+pub(crate) const HTTPS_REDIRECTS: [(&str, HttpsRedirect); 3] =
+    [("Always", HttpsRedirect::Always), ("WithListener", HttpsRedirect::WithTls), ("Never", HttpsRedirect::Never)];
 
 crd_structs! {
+    struct Https {
+        /// Which requests without TLS are redirected to HTTPS, before any credentials are asked for. WithListener redirects
+        /// those that match a route, if the Gateway has an HTTPS listener for their host. It spares a rule for ACME
+        /// challenges, and an Ingress keeps its own redirect.
+        redirect: Option<String> => [one_of(&HTTPS_REDIRECTS.map(|(name, _)| name))],
+        /// 301, 302, 303, 307 or 308. The default is 308.
+        redirect_status_code: Option<i64> => [within(301..=308)],
+        /// The header Strict-Transport-Security for all responses of HTTPS listeners, such as max-age=31536000. An empty value sets none.
+        strict_transport_security: Option<String> => [max_length(MAX_TEXT)],
+    }
+
     struct Rewrite {
         /// Only a path in which this regular expression is found is changed. Without it, every path is.
         regex: Option<String> => [text(MAX_PATH)],

@@ -342,8 +342,8 @@ codes! {
     /// A TLS entry of an Ingress names no Secret, and neither a default certificate nor another entry serves all of its
     /// hosts. Set `secretName`, or `spec.ingress.defaultCertificate` in the GatewayParameters of the class.
     pub TLS_WITHOUT_SECRET = "MG0404", Warning;
-    /// The `backend-protocol` annotation of an Ingress is overridden by the Service port's `appProtocol` or by another
-    /// Ingress. Make them agree.
+    /// The `backend-protocol` annotation of an Ingress is overridden by the Service port's `appProtocol`. Make them
+    /// agree.
     pub BACKEND_PROTOCOL = "MG0405", Error;
     /// A path is matched differently than in ingress-nginx, which treats every path of a host as a regular expression
     /// if one Ingress enables them. For a path that is a regular expression, set `use-regex` on its own Ingress and use

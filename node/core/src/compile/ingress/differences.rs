@@ -6,10 +6,10 @@ use crate::compile::ingress_class::members::key;
 use crate::compile::ingress_class::paths::host;
 use crate::compile::route::backends;
 use crate::compile::world::World;
-use crate::intent::{BackendRef, IngressOptions, IngressPath, IngressPathType, PortRef};
+use crate::intent::{BackendRef, IngressOptions, IngressPath, IngressPathType, PortRef, ServicePort};
 use crate::object::{Finding, Ingress, Meta, ObjectKind};
 use crate::snapshot::rules::{Condition, Statement, Test};
-use crate::snapshot::{AppProtocol, BackendTarget, Filter, HostPattern, IngressBehavior, PodPort};
+use crate::snapshot::{AppProtocol, BackendTarget, Filter, HostPattern, IngressBehavior, Key, PodPort, Rule};
 use crate::template::Variable;
 
 /// The headers that the gateway sets or corrects before snippets read them.
@@ -29,8 +29,8 @@ fn annotation(name: &str) -> String {
 }
 
 impl Comparison<'_> {
-    /// What its route does as in ingress-nginx.
-    pub(super) fn behavior(self) -> IngressBehavior {
+    /// What its route, which has these rules, does as in ingress-nginx.
+    pub(super) fn behavior(self, rules: &[Rule]) -> IngressBehavior {
         let mut behavior = self.ingress.behavior.clone();
         behavior.cookie.omits_same_site &= self.class.is_migrated;
         if self.class.controller.streams_requests {
@@ -38,7 +38,50 @@ impl Comparison<'_> {
         }
         let directories = self.directories().filter(|path| path.path_type != IngressPathType::Exact);
         behavior.directories = directories.map(|path| path.path.clone()).collect();
+        for (index, rule) in (0..).zip(rules) {
+            match self.own_protocol(rule) {
+                Some(AppProtocol::Http1) => behavior.http1_rules.push(index),
+                Some(AppProtocol::H2c) => behavior.http2_rules.push(index),
+                None => {}
+            }
+        }
         behavior
+    }
+
+    /// The protocol that ingress-nginx would speak to its backends. `None` leaves the choice to their ports.
+    fn wanted_protocol(self) -> Option<AppProtocol> {
+        self.ingress.options.app.or(self.class.is_migrated.then_some(AppProtocol::Http1))
+    }
+
+    /// The protocol of a rule, if another Ingress selects a different one for its backend's port.
+    fn own_protocol(self, rule: &Rule) -> Option<AppProtocol> {
+        let wanted = self.wanted_protocol()?;
+        let (service, port) = self.declared_port(&rule.backends.first()?.target)?;
+        (port.app_protocol.is_none() && self.world.policies.app(service, port) != wanted).then_some(wanted)
+    }
+
+    /// Reports an `auth-url` whose port gets HTTP/2 only because some Ingress selects gRPC for it.
+    pub(super) fn auth_protocol(self, rules: &[Rule]) -> Option<Finding> {
+        let mut filters = rules.iter().flat_map(|rule| &rule.filters).filter(|_| self.class.is_migrated);
+        let target =
+            filters.find_map(|it| if let Filter::ExternalAuth(auth) = it { auth.target.as_ref() } else { None });
+        let (service, port) = self.declared_port(target?)?;
+        let is_by_ingress = port.app_protocol.is_none() && self.world.policies.app(service, port) == AppProtocol::H2c;
+        is_by_ingress.then(|| {
+            let message = format!(
+                "ingress-nginx sends HTTP/1.1, but an Ingress selects gRPC for port {} of {service}, so it gets HTTP/2; \
+                 if its pods cannot serve this URL with that, use another port",
+                port.port
+            );
+            codes::DIFFERS_FROM_NGINX.at(&self.meta.object, annotation("auth-url"), message)
+        })
+    }
+
+    /// The Service of a backend, and its port as declared there.
+    fn declared_port<'t>(&'t self, target: &'t BackendTarget) -> Option<(&'t Key, &'t ServicePort)> {
+        let BackendTarget::Service { service, port } = target else { return None };
+        let (_, declared) = self.world.objects.service(&service.namespace, &service.name)?;
+        Some((service, declared.ports.iter().find(|one| one.port == *port)?))
     }
 
     /// The paths to which nginx redirects a request that lacks their last slash.
@@ -182,14 +225,13 @@ impl Comparison<'_> {
         paths().map(host).find(|host| !self.class.has_root(host))
     }
 
-    /// Reports when the Service or another Ingress overrides the protocol or the TLS settings for a backend.
+    /// Reports when the Service overrides the protocol for a backend, or another Ingress its TLS settings.
     pub(super) fn check_protocol(self, field: &str, target: &BackendTarget, findings: &mut Vec<Finding>) {
         let options = &self.ingress.options;
-        let wanted = options.app.or(self.class.is_migrated.then_some(AppProtocol::Http1));
-        let (Some(wanted), BackendTarget::Service { service, port }) = (wanted, target) else { return };
-        let declared = self.world.objects.service(&service.namespace, &service.name);
-        let declared = declared.and_then(|(_, declared)| declared.ports.iter().find(|one| one.port == *port));
-        let Some(declared) = declared else { return };
+        let (Some(wanted), Some((service, declared))) = (self.wanted_protocol(), self.declared_port(target)) else {
+            return;
+        };
+        let port = declared.port;
         let policies = &self.world.policies;
         if policies.is_overruled(&key(self.meta), service, declared) {
             let message = format!(
@@ -205,7 +247,7 @@ impl Comparison<'_> {
             );
             findings.push(codes::BACKEND_TLS_DIFFERS.at(&self.meta.object, field, message));
         }
-        if policies.app(service, declared) == wanted {
+        if declared.app_protocol.is_none() || policies.app(service, declared) == wanted {
             return;
         }
         let (selected, remedy) = match wanted {
@@ -218,8 +260,8 @@ impl Comparison<'_> {
                  selects another protocol; on that port, {remedy}"
             ),
             None => format!(
-                "ingress-nginx sends HTTP/1.1, but the appProtocol of port {port} of {service} or another Ingress \
-                 selects HTTP/2; if its pods speak that, set backend-protocol: GRPC here, or else use another port"
+                "ingress-nginx sends HTTP/1.1, but the appProtocol of port {port} of {service} selects HTTP/2; if its \
+                 pods speak that, set backend-protocol: GRPC here, or else use another port"
             ),
         };
         findings.push(codes::BACKEND_PROTOCOL.at(&self.meta.object, field, message));

@@ -7,7 +7,7 @@ use crate::compile::ingress_class::controller::Controller;
 use crate::intent::{HttpsRedirect, IngressOptions, UpstreamOptions};
 use crate::object::{ControllerSettings, Finding, Ingress, Meta};
 use crate::resource::Resource;
-use crate::snapshot::{Filter, feature};
+use crate::snapshot::{Filter, Inherited, feature};
 
 /// Returns the Ingress as it is served, and the findings that say why it is not.
 pub(crate) fn with_defaults<'a>(
@@ -36,6 +36,16 @@ pub(crate) fn with_defaults<'a>(
         served.to_mut().options.broken = true;
     }
     (served, findings)
+}
+
+/// The settings of an Ingress's rules that come from the options `served`, and not from its `own`.
+pub(super) fn inherited(own: &IngressOptions, served: &IngressOptions) -> Inherited {
+    let timeouts = super::upstream::timeouts(served.timeouts);
+    Inherited {
+        idle_timeout: own.timeouts.idle.is_none() && timeouts.idle.is_some(),
+        send_timeout: own.timeouts.send.is_none() && timeouts.send.is_some(),
+        balancing: own.upstream.balancing.is_none() && served.upstream.balancing.is_some(),
+    }
 }
 
 fn inherit(options: &mut IngressOptions, settings: &ControllerSettings) {

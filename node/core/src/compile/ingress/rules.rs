@@ -58,7 +58,9 @@ pub(crate) fn compile(
             let (mut resource, mut unit) = route(world, class, regexes, (meta, &served));
             let comparison = Comparison { world, class, meta, ingress };
             if let Some(Resource::Route(route)) = &mut resource {
-                route.ingress = comparison.behavior();
+                route.ingress = comparison.behavior(&route.rules);
+                route.ingress.inherited = inherit::inherited(&ingress.options, &served.options);
+                unit.findings.extend(comparison.auth_protocol(&route.rules));
             }
             unit.findings.extend(comparison.findings());
             inherit::finish(&class.controller, resource.as_mut());
@@ -106,6 +108,7 @@ fn route(
         body.serve(regexes, path, whole.is_closed(path));
         body.share_with_canary(regexes, path, declared);
         body.guard_other_spellings(path, first);
+        body.check_literal_path(path);
     }
     if let Some(backend) = &ingress.default_backend {
         let first = body.rules.len();
@@ -290,6 +293,26 @@ impl<'a> IngressRuleCompiler<'a> {
         self.unit.fields.resize(self.rules.len(), path.field.clone());
     }
 
+    /// Reports a path that ingress-nginx treats as a regex only because another Ingress on its host enables them.
+    fn check_literal_path(&mut self, path: &IngressPath) {
+        let is_shared = self.class.is_migrated && !path.alias && self.class.has_expressions(&host(path));
+        if !is_shared || self.ingress.options.regex || as_on_regex_host(&path_match(self.ingress, path)).is_none() {
+            return;
+        }
+        let effect = if path.path.contains(['(', '[', '*', '+', '?', '|', '$', '{', '\\']) {
+            "as a regular expression"
+        } else if self.restricts_access() {
+            return;
+        } else {
+            "in any case and with any ending"
+        };
+        let message = format!(
+            "is matched literally; ingress-nginx matches it {effect}, because another Ingress enables regular \
+             expressions on its host. For that, add use-regex: \"true\", and use pathType: ImplementationSpecific"
+        );
+        self.unit.findings.push(codes::REGEX_DIFFERS.at(&self.meta.object, format!("{}.path", path.field), message));
+    }
+
     /// Returns a path's match and whether its requests may be served. Reports invalid regexes and differences from
     /// ingress-nginx.
     fn path(&mut self, regexes: &mut RegexValidator, path: &IngressPath) -> (PathMatch, bool) {
@@ -316,7 +339,7 @@ impl<'a> IngressRuleCompiler<'a> {
             self.unit.findings.push(codes::REGEX_INVALID.at(&self.meta.object, field, message));
             return instead;
         }
-        if let Some(other) = self.class.with_literal_path(&host(path)) {
+        if let Some(other) = self.class.with_literal_path(&host(path)).filter(|_| !self.class.is_migrated) {
             let message = format!(
                 "the paths of {other} on the same host are matched literally; ingress-nginx would treat them as \
                  regular expressions, because this Ingress enables them"

@@ -232,6 +232,10 @@ impl Request for Prediction<'_> {
         self.request.secure
     }
 
+    fn has_https_listener(&self) -> bool {
+        self.request.table.serves_https(self.request.gateway, &self.request.canonical.host)
+    }
+
     fn is_from_mesh(&self) -> bool {
         self.request.is_captured()
     }

@@ -6,8 +6,8 @@ use std::time::Duration;
 use crate::resource::failure_mode;
 use crate::snapshot::{Backend, BackendTarget, Filter, HostPattern, Key, Kind, PathMatch, StringMatch, Timeouts};
 use crate::table::gateway::ListenerEntry;
-use crate::table::moved_hosts::is_challenge;
 use crate::table::path::Candidate;
+use crate::table::policy_filters::is_challenge;
 use crate::table::route::{CompiledMatch, CompiledRule, Value};
 use crate::table::{RouteLine, Table};
 

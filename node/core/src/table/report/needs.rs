@@ -35,7 +35,8 @@ impl Prediction<'_> {
                 self.may_get(reply, "if the client exceeds the route's limits");
             }
             Need::RateBudget(limit) if !limit.count_only => {
-                self.may_get(local_reply::RATE_LIMITED, format!("if the rate limit {} is exceeded", limit.id));
+                let reply = request.matched.action.rate_limit_reply();
+                self.may_get(reply, format!("if the rate limit {} is exceeded", limit.id));
             }
             Need::Password(auth, _) => {
                 self.may_get(LocalReply::unauthorized(&auth.realm), "if the credentials are wrong")

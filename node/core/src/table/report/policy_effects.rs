@@ -18,7 +18,7 @@ impl RoutePolicy {
         effects.extend(self.jwt.iter().map(|jwt| format!("jwt: {}", list(jwt.providers.iter().map(|it| &it.issuer)))));
         effects.extend(self.oidc.iter().map(|oidc| format!("oidc: {}", oidc.issuer.url)));
         effects.extend(access_rules(&self.access));
-        let layer = SettingsLayer { policy: key, settings: &self.settings };
+        let layer = SettingsLayer { policy: key, settings: &self.settings, body_limit: None, has_exemptions: false };
         let mut settings = MergedSettings::of(std::iter::once(layer));
         let has_request_headers = !std::mem::take(&mut settings.request_headers).is_empty();
         let has_response_headers = !settings.response_headers.is_empty() || !settings.response_templates.is_empty();

@@ -63,8 +63,8 @@ impl Table {
             .policies
             .extend(applied.layers_with_access().map(|(layer, access)| policy_line(layer, access, sources.opaque)));
         if !sources.opaque {
-            let own = action.declared();
-            report.settings = applied.merged().with_rule(own.timeouts, own.retry, &action.filters).lines(route);
+            let merged = applied.merged().with_rule(&action.declared(), &action.filters, action.ingress.inherited());
+            report.settings = merged.lines(route);
         }
         for (policy, page) in sources.error_pages() {
             let (name, value) = error_page(page);

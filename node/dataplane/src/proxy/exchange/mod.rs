@@ -242,6 +242,10 @@ impl Exchange {
     /// Records the rule that matched.
     pub(crate) fn record_match(&mut self, matched: &Matched<'_>) {
         self.rule = Some(matched.owned());
+        if (self.record.is_some() || self.watched.is_some()) && !matched.action.is_logged() {
+            (self.record, self.selection) = (None, None);
+            self.watched.iter_mut().for_each(|watched| watched.hide_from_taps());
+        }
         self.redact(matched);
         if let Some(span) = &mut self.span {
             span.set_attribute("meshgate.route", format!("{}/{}", matched.route.namespace, matched.route.name));

@@ -41,6 +41,10 @@ impl Watched {
         }
     }
 
+    pub(super) fn hide_from_taps(&mut self) {
+        self.tappable = false;
+    }
+
     pub(super) fn record_target(&mut self, host: &str, path: &str) {
         if self.tappable {
             (self.host, self.path) = (text(host.as_bytes()), text(path.as_bytes()));

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, header};
 use meshgate_core::snapshot::{RateLimit, RateLimitKey};
 
 use super::request::{FilteredRequest, Routed};
-use crate::proxy::local_reply::{self, LocalReply};
+use crate::proxy::local_reply::LocalReply;
 use crate::proxy::state::limits::client_key;
 use crate::proxy::state::peer_calls::stable_hash;
 use crate::proxy::state::rate_limits::{self, MAX_WAIT, Verdict};
@@ -32,7 +32,8 @@ pub(super) async fn charge(limit: &RateLimit, request: &mut FilteredRequest<'_>)
         request.parts.extensions.insert(WaitLeft(wait));
     }
     let requests = limit.requests;
-    if limit.count_only {
+    let action = request.routed.matched.action;
+    if limit.count_only || verdict.admitted && !action.has_rate_limit_headers() {
         Ok(())
     } else if verdict.admitted {
         request.hooks.on_response(move |response| describe(response.headers_mut(), requests, verdict));
@@ -40,8 +41,8 @@ pub(super) async fn charge(limit: &RateLimit, request: &mut FilteredRequest<'_>)
     } else {
         let mut headers = HeaderMap::from_iter([(header::RETRY_AFTER, seconds(verdict.retry_in.max(1)))]);
         describe(&mut headers, requests, verdict);
-        let mut reply = local_reply::RATE_LIMITED;
-        reply.headers = Some(Box::new(headers));
+        let mut reply = action.rate_limit_reply();
+        reply.headers = action.has_rate_limit_headers().then(|| Box::new(headers));
         Err(reply)
     }
 }

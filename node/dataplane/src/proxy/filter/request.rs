@@ -294,6 +294,10 @@ impl Request for FilteredRequest<'_> {
         self.routed.connection.is_secure(&self.parts.headers)
     }
 
+    fn has_https_listener(&self) -> bool {
+        self.routed.view.table.serves_https(&self.routed.connection.gateway, &self.routed.canonical.host)
+    }
+
     fn is_from_mesh(&self) -> bool {
         self.routed.connection.gateway.kind == Kind::Frontend
     }

@@ -86,7 +86,7 @@ pub(super) async fn send<'a>(
     sticky.iter().for_each(|sticky| destination.keep_session(&view.table, choice.target, sticky));
     let port = &*destination;
     let errors = request.progress.error_pages().filter(|errors| errors.intercept);
-    let app = upstream_protocol(&request.routed, port);
+    let app = upstream_protocol(&request.routed, choice.target, port);
     let (call, is_late) = match before_sending(request, choice.target, interim, &mut exchange, app).await {
         Ok(ready) => ready,
         Err(reply) => return Ok(send_local_reply(context, exchange, &reply)),
@@ -180,8 +180,12 @@ fn prepare_body(
 }
 
 /// An implicit route keeps the client's version, whatever the port declares.
-fn upstream_protocol(routed: &Routed<'_>, port: &ServicePort) -> AppProtocol {
+fn upstream_protocol(routed: &Routed<'_>, target: &BackendTarget, port: &ServicePort) -> AppProtocol {
+    let action = routed.matched.action;
+    // A fallback keeps the protocol of its port.
+    let is_own = || action.backends.iter().any(|backend| backend.target == *target);
     match port.spoken(routed.rpc) {
+        _ if let Some(selected) = action.backend_protocol().filter(|_| !routed.rpc && is_own()) => selected,
         AppProtocol::H2c if !routed.rpc && routed.connection.gateway.is_implicit_frontend() => AppProtocol::Http1,
         protocol => protocol,
     }

@@ -129,7 +129,7 @@ impl Health {
             of.port == port
                 && of.check == *check
                 && of.uses_unverified_tls == rule.uses_unverified_tls()
-                && of.is_grpc_route == (route == Kind::GrpcRoute)
+                && of.is_grpc_route == rule.requires_http2(route)
         })?;
         Some(Arc::clone(&known.addresses))
     }
