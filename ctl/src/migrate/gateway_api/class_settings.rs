@@ -3,7 +3,7 @@
 use meshgate_api::translation::code;
 use meshgate_core::compile::GATEWAY_CONTROLLER;
 use meshgate_core::intent::Severity;
-use meshgate_core::object::{Finding, ObjectKind, Spec};
+use meshgate_core::object::{Finding, ObjectKind, ObjectRef, Spec};
 use meshgate_core::resource::Gateway;
 use meshgate_core::snapshot::{
     Blocklist, Compression, Filter, Forwarding, Parameters, Protocol, ResponseDefaults, TlsVersion, TrafficSettings,
@@ -12,6 +12,7 @@ use meshgate_core::snapshot::{
 use meshgate_core::template::Template;
 use serde_json::{Map, Value, json};
 
+use super::defaults::Defaults;
 use super::headers::PolicyHeaders;
 use super::hosts::Class;
 use super::obstacle::{Caveats, Obstacle, unsupported_if};
@@ -37,9 +38,9 @@ pub struct ClassSettings {
     pub parameters: Map<String, Value>,
     /// The RoutePolicy for all of its listeners.
     pub policy: PolicySpec,
-    /// `Strict-Transport-Security`, for its HTTPS listeners.
-    pub hsts: Option<String>,
-    /// `tls.options` of those listeners.
+    /// The part of that policy that rules may override.
+    pub defaults: Defaults,
+    /// `tls.options` of its HTTPS listeners.
     pub tls_options: Map<String, Value>,
     /// Whether the class replaces ingress-nginx.
     pub replaces_nginx: bool,
@@ -47,6 +48,8 @@ pub struct ClassSettings {
     hides_chain: bool,
     /// Whether a client over `limit-connections` gets another status than 503.
     pub has_concurrency_status: bool,
+    /// `limit-req-status-code`.
+    pub rate_limit_status: Option<u16>,
     /// How all hosts differ.
     pub caveats: Caveats,
 }
@@ -69,9 +72,14 @@ impl ClassSettings {
         };
         settings.add_parameters(&gateway.parameters)?;
         settings.add_tls_versions(gateway);
+        let mut existing = Value::Null;
         if let Some(default) = declared.and_then(|spec| spec.get("defaultPolicy")?["name"].as_str()) {
             policy::check_limits_per_route(source, &settings.namespace, default, &mut settings.caveats);
+            let name = ObjectRef::new(ObjectKind::RoutePolicy, &settings.namespace, default);
+            existing = source.manifest(&name)["spec"].clone();
         }
+        settings.defaults = Defaults::of(source, class, &settings.namespace, existing);
+        settings.defaults.add_to(&mut settings.policy);
         settings.replaces_nginx = gateway.options.replaces_nginx;
         if settings.replaces_nginx {
             settings.policy.insert("requestBuffering".to_owned(), json!(true));
@@ -139,12 +147,13 @@ impl ClassSettings {
             head_size,
             client_body_timeout,
             concurrency_limit_status,
+            rate_limit_status,
             // These concern what only Ingresses and mapped ports have.
             omit_request_id: _,
-            rate_limit_status: _,
             ports: _,
         } = traffic;
         self.has_concurrency_status = concurrency_limit_status.is_some();
+        self.rate_limit_status = *rate_limit_status;
         let Forwarding { client_header, address_only, hide_chain } = forwarding.clone().unwrap_or_default();
         self.hides_chain = hide_chain;
         unsupported_if(client_header.is_some(), "forwarded-for-header")?;
@@ -191,9 +200,8 @@ impl ClassSettings {
         hide.iter().try_for_each(|name| changes.set(name.as_str(), &Template::default()))?;
         set.iter().try_for_each(|(name, value)| changes.set(name.as_str(), value))?;
         self.policy.extend(changes.manifest().map(|headers| ("responseHeaders".to_owned(), headers)));
-        // `add-headers` takes precedence.
-        let hsts = hsts.as_ref().filter(|_| !set.iter().any(|(name, _)| name == "strict-transport-security"));
-        self.hsts = hsts.and_then(|value| value.to_str().ok()).map(str::to_owned);
+        let hsts = hsts.as_ref().and_then(|value| value.to_str().ok());
+        policy::set(&mut self.policy, ["https", "strictTransportSecurity"], json!(hsts));
         Ok(())
     }
 

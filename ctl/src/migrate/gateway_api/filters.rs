@@ -105,12 +105,6 @@ impl Filters {
         ];
         all.into_iter().filter_map(|(kind, field, it)| Some(json!({"type": kind, field: compact(it?)}))).collect()
     }
-
-    /// The filters that redirect the same requests to HTTPS. A preflight is answered first.
-    pub fn to_https(&self, status: u16) -> Self {
-        let redirect = Some(json!({"scheme": "https", "statusCode": status}));
-        Filters { cors: self.cors.clone(), redirect, ..Filters::default() }
-    }
 }
 
 /// Fails if the standard filter would let scripts read more headers.

@@ -18,40 +18,26 @@ use crate::migrate::inventory::entries;
 /// The CRD's limit for a ListenerSet.
 const MAX_LISTENERS: usize = 64;
 
-/// The label that names the Gateway of a ListenerSet, so that one policy can select all of those in a namespace.
-const PART_OF: &str = "app.kubernetes.io/part-of";
-
 /// The starts of the annotations that make cert-manager issue a certificate.
 const CERT_MANAGER: [&str; 3] = ["cert-manager.io/", "acme.cert-manager.io/", "kubernetes.io/tls-acme"];
 
-/// A listener that routes can attach to.
-pub struct Parent {
-    /// The Gateway or ListenerSet.
-    pub object: ObjectRef,
-    /// The listener's name.
-    pub section: String,
-    /// The objects that are needed with it.
+/// The objects whose listeners replace those of a class. A route names no listener, because its hostnames select them.
+pub struct Listeners {
+    /// The Gateway, which has the listener for plain HTTP.
+    pub gateway: ObjectRef,
+    /// The Gateway or ListenerSet of each TLS host.
+    pub https: BTreeMap<HostPattern, ObjectRef>,
+    /// The objects that the Gateway needs.
     pub companions: Vec<ObjectRef>,
 }
 
-/// The listeners that replace those of a class.
-pub struct Listeners {
-    /// The one for plain HTTP.
-    pub http: Parent,
-    /// Those for HTTPS, by TLS host.
-    pub https: BTreeMap<HostPattern, Parent>,
-}
-
-impl Parent {
-    /// The `parentRef` of a route in the namespace `from`.
-    pub fn reference(&self, from: &str) -> Value {
-        compact(json!({
-            "kind": (self.object.kind != ObjectKind::Gateway).then_some(self.object.kind.name()),
-            "namespace": Some(&*self.object.namespace).filter(|namespace| *namespace != from),
-            "name": &*self.object.name,
-            "sectionName": self.section,
-        }))
-    }
+/// The `parentRef` of a route in the namespace `from`.
+pub fn parent_ref(parent: &ObjectRef, from: &str) -> Value {
+    compact(json!({
+        "kind": (parent.kind != ObjectKind::Gateway).then_some(parent.kind.name()),
+        "namespace": Some(&*parent.namespace).filter(|namespace| *namespace != from),
+        "name": &*parent.name,
+    }))
 }
 
 /// Generates the objects of one class.
@@ -81,29 +67,17 @@ impl GatewayWriter<'_> {
             let secret = ObjectRef::new(ObjectKind::Secret, &secret.namespace, &secret.name);
             sets.entry(claimants.get(&secret).cloned().unwrap_or(secret)).or_default().push(host);
         }
-        let mut hsts_policies = BTreeMap::new();
         for (owner, hosts) in &sets {
             for hosts in hosts.chunks(MAX_LISTENERS) {
                 let is_shared = |host: &HostPattern| users[host].iter().any(|user| **user != *owner.namespace);
                 let declared = hosts.iter().map(|host| self.listener(host, &owner.namespace, is_shared(host)));
-                let gateway = &listeners.http.object;
+                let gateway = &listeners.gateway;
                 let parent = json!({"namespace": &*gateway.namespace, "name": &*gateway.name});
                 let spec = json!({"parentRef": parent, "listeners": Vec::from_iter(declared)});
                 let wanted = ObjectRef::new(ObjectKind::ListenerSet, &owner.namespace, &owner.name);
                 let set = out.add_for(&owner.name, &wanted, spec);
                 out.annotate(&set, self.cert_manager_annotations(owner));
-                let part_of = shortened(&gateway.name);
-                out.label(&set, PART_OF, &part_of);
-                let hsts = hsts_policies.entry(&owner.namespace).or_insert_with(|| {
-                    let selector = json!({"kind": set.kind.name(), "matchLabels": {PART_OF: part_of}});
-                    let name = format!("{}-hsts", self.class.name);
-                    self.hsts((&owner.namespace, &name), ("targetSelectors", selector), out)
-                });
-                let companions = Vec::from_iter(hsts.clone());
-                for &host in hosts {
-                    let parent = Parent { object: set.clone(), section: section(host), companions: companions.clone() };
-                    listeners.https.insert(host.clone(), parent);
-                }
+                listeners.https.extend(hosts.iter().map(|&host| (host.clone(), set.clone())));
             }
         }
         listeners
@@ -129,18 +103,12 @@ impl GatewayWriter<'_> {
         let gateway = out.add(&named(ObjectKind::Gateway, "-gateway"), spec);
         if !policy.is_empty() {
             let mut spec = json!(policy);
-            spec["targetRefs"] = json!([target(&gateway, None)]);
+            spec["targetRefs"] = json!([target(&gateway)]);
             companions.push(out.add(&named(ObjectKind::RoutePolicy, "-gateway"), spec));
         }
         companions.extend(self.authorization_policies(&gateway, out));
-        let mut https = BTreeMap::new();
-        if has_default {
-            let section = section(&HostPattern::Any);
-            let name = format!("{}-hsts", gateway.name);
-            companions.extend(self.hsts((namespace, &name), ("targetRefs", target(&gateway, Some(&section))), out));
-            https.insert(HostPattern::Any, Parent { object: gateway.clone(), section, companions: Vec::new() });
-        }
-        Listeners { http: Parent { object: gateway, section: "http".to_owned(), companions }, https }
+        let https = BTreeMap::from_iter(has_default.then(|| (HostPattern::Any, gateway.clone())));
+        Listeners { gateway, https, companions }
     }
 
     /// Adds a copy for the Gateway of each AuthorizationPolicy that targets the class.
@@ -152,7 +120,7 @@ impl GatewayWriter<'_> {
             {
                 let named = |name: &str| ObjectRef::new(ObjectKind::AuthorizationPolicy, &key.namespace, name);
                 let mut spec = self.source.manifest(&named(&key.name))["spec"].as_object().cloned().unwrap_or_default();
-                spec.insert("targetRefs".to_owned(), json!([target(gateway, None)]));
+                spec.insert("targetRefs".to_owned(), json!([target(gateway)]));
                 let copy = out.add(&named(&format!("{}-{}", key.name, gateway.name)), spec.into());
                 let audit = policy.audit.then(|| ("meshgate.dev/audit".to_owned(), json!("true")));
                 out.annotate(&copy, Map::from_iter(audit));
@@ -183,18 +151,6 @@ impl GatewayWriter<'_> {
         }))
     }
 
-    /// Adds a policy that sets `Strict-Transport-Security` on the HTTPS listeners that its one target has.
-    fn hsts(
-        &self,
-        (namespace, name): (&str, &str),
-        (field, target): (&str, Value),
-        out: &mut Objects<'_>,
-    ) -> Option<ObjectRef> {
-        let header = json!({"name": "Strict-Transport-Security", "value": self.settings.hsts.as_ref()?});
-        let spec = json!({field: [target], "responseHeaders": {"set": [header]}});
-        Some(out.add(&ObjectRef::new(ObjectKind::RoutePolicy, namespace, name), spec))
-    }
-
     /// The Ingress after which the ListenerSet of each Secret is named. cert-manager needs all hosts of a Secret in one
     /// object, so this is one Ingress for each: the first that has its annotations, or else the first.
     fn claimants(&self) -> BTreeMap<ObjectRef, ObjectRef> {
@@ -218,9 +174,8 @@ impl GatewayWriter<'_> {
     }
 }
 
-fn target(object: &ObjectRef, section: Option<&str>) -> Value {
-    let kind = object.kind;
-    compact(json!({"group": kind.group(), "kind": kind.name(), "name": &*object.name, "sectionName": section}))
+fn target(object: &ObjectRef) -> Value {
+    json!({"kind": object.kind.name(), "group": object.kind.group(), "name": &*object.name})
 }
 
 /// The `hostname` of a listener or route; `None` for all hosts.

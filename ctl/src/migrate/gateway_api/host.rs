@@ -7,6 +7,7 @@ use meshgate_core::snapshot::{HostPattern, PathMatch, Rule};
 use serde_json::json;
 
 use super::class_settings::ClassSettings;
+use super::defaults::Existing;
 use super::hosts::{Class, Host, HostRule};
 use super::obstacle::{Caveats, Obstacle, unsupported_if};
 use super::paths::{NewPath, Path};
@@ -129,6 +130,13 @@ fn convert_rules(
     }
     check_narrowed(&entries)?;
     let order = keep_precedence(&mut entries)?;
+    for entry in &mut entries {
+        let existing = Existing::of(source, &settings.defaults, entry);
+        settings.defaults.adjust_body_size(source, &existing, entry);
+        settings.defaults.add_redirect(class, pattern, &existing, entry);
+        let kept = |obstacle| Kept { ingress: Some(entry.ingress.clone()), obstacle };
+        existing.check(&entry.action.policy).map_err(kept)?;
+    }
     Ok(Converted { entries, order, caveats })
 }
 
@@ -211,9 +219,7 @@ fn keep_precedence(entries: &mut [Entry]) -> Result<Order, Obstacle> {
             winner.path = original.promoted();
         }
         for loser in rivals().filter(|it| is_tie(&winner.path, &it.path) && it.headers.len() >= winner.headers.len()) {
-            let may_share_route = loser.ingress.namespace == winner.ingress.namespace
-                && loser.to_https.is_some() == winner.to_https.is_some();
-            if !may_share_route || loser.headers.len() > winner.headers.len() {
+            if loser.ingress.namespace != winner.ingress.namespace || loser.headers.len() > winner.headers.len() {
                 let problem = if loser.path == winner.path {
                     "have the same path, and the age of their HTTPRoutes would decide; remove it from the second"
                 } else {

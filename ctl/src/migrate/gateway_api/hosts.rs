@@ -167,6 +167,15 @@ impl<'a> Class<'a> {
         Vec::from_iter(suffixes.chain([HostPattern::Any]).filter_map(|wider| self.hosts.get(&wider))).into_iter()
     }
 
+    /// Whether the HTTPS listener of some TLS host may get requests for a host. The `*` of a listener is any number of labels.
+    pub fn may_have_https(&self, host: &HostPattern) -> bool {
+        if let HostPattern::Exact(name) = host {
+            let parents = name.match_indices('.').map(|(dot, _)| HostPattern::WildcardOneLabel(name[dot + 1..].into()));
+            return parents.chain([host.clone(), HostPattern::Any]).any(|it| self.certificates.contains_key(&it));
+        }
+        !self.certificates.is_empty()
+    }
+
     /// The TLS hosts whose connections carry requests for a host.
     pub fn tls_hosts(&self, host: &HostPattern) -> Vec<&HostPattern> {
         let parent = match host {

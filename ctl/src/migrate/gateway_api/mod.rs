@@ -6,6 +6,7 @@
 mod auth_service;
 mod class_settings;
 mod compare;
+mod defaults;
 mod drafts;
 mod earlier;
 mod files;

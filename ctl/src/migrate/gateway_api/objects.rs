@@ -93,13 +93,6 @@ impl<'a> Objects<'a> {
         }
     }
 
-    /// Adds a label to an object.
-    pub fn label(&mut self, name: &ObjectRef, key: &str, value: &str) {
-        if let Some(object) = self.all.get_mut(name) {
-            object.manifest["metadata"]["labels"][key] = value.into();
-        }
-    }
-
     /// Records that a host needs an object.
     pub fn need(&mut self, name: &ObjectRef, host: &HostId) {
         if let Some(object) = self.all.get_mut(name) {

@@ -114,6 +114,11 @@ impl Path {
         Path::Regex { pattern: format!("{}(/.*)?", escape(&start)), start }
     }
 
+    /// Whether it only matches HTTP-01 challenges, which no policy redirects to HTTPS.
+    pub fn is_challenge(&self) -> bool {
+        matches!(self, Path::Exact(path) | Path::Prefix(path) if path.starts_with("/.well-known/acme-challenge/"))
+    }
+
     /// Whether some path may match both.
     pub fn may_overlap(&self, other: &Path) -> bool {
         let start = |path: &Path| match path {

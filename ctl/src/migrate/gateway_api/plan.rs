@@ -56,7 +56,7 @@ impl<'a> Plan<'a> {
     fn add(&mut self, class: &Class<'a>, settings: ClassSettings) {
         for (pattern, host) in &class.hosts {
             let result = host::convert(self.source, class, &settings, pattern, host)
-                .and_then(|converted| Ok((drafts(class, pattern, &converted)?, converted)));
+                .and_then(|converted| Ok((drafts(pattern, &converted)?, converted)));
             match result {
                 Ok((drafts, converted)) => {
                     self.drafts.insert(class.id(pattern), drafts);

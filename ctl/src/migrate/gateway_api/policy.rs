@@ -118,8 +118,8 @@ pub fn satisfy_any(spec: &mut PolicySpec, allowed: &[Cidr]) -> Result<(), Obstac
     Ok(())
 }
 
-/// `rateLimits` and `maxConcurrentRequests`.
-pub fn limits(limits: &ClientLimits) -> Result<impl Iterator<Item = (String, Value)>, Obstacle> {
+/// `rateLimits` and `maxConcurrentRequests`. `status` is that for a request above a rate limit.
+pub fn limits(limits: &ClientLimits, status: u16) -> Result<impl Iterator<Item = (String, Value)>, Obstacle> {
     let ClientLimits { per_second, per_minute, burst, concurrent, exempt } = limits;
     unsupported_if(!exempt.is_empty(), "limit-allowlist")?;
     let limit = |(requests, per): (u32, &str)| {
@@ -128,8 +128,13 @@ pub fn limits(limits: &ClientLimits) -> Result<impl Iterator<Item = (String, Val
     };
     let rates = [(*per_second, "1s"), (*per_minute, "1m")].into_iter().filter(|(requests, _)| *requests > 0);
     let rates = Vec::from_iter(rates.map(limit));
-    let rates = (!rates.is_empty()).then(|| ("rateLimits".to_owned(), json!(rates)));
-    Ok(rates.into_iter().chain((*concurrent > 0).then(|| ("maxConcurrentRequests".to_owned(), json!(concurrent)))))
+    let response = compact(json!({"statusCode": (status != 429).then_some(status), "headers": false}));
+    let fields = [
+        ("rateLimits", json!(rates), !rates.is_empty()),
+        ("rateLimitResponse", response, !rates.is_empty()),
+        ("maxConcurrentRequests", json!(concurrent), *concurrent > 0),
+    ];
+    Ok(fields.into_iter().filter_map(|(field, value, is_set)| is_set.then(|| (field.to_owned(), value))))
 }
 
 /// Notes that an existing policy's limit for each route gets looser when an Ingress becomes several routes.
@@ -181,9 +186,11 @@ pub fn balancing(balancing: &Balancing) -> Result<Value, Obstacle> {
     Ok(json!({"type": "ConsistentHash", "hashKey": key}))
 }
 
-/// Sets one field of `backend`.
-pub fn set_backend(spec: &mut PolicySpec, field: &str, value: Value) {
-    spec.entry("backend").or_insert_with(|| json!({}))[field] = value;
+/// Sets one field of a group, unless the value is `null`.
+pub fn set(spec: &mut PolicySpec, [group, field]: [&str; 2], value: Value) {
+    if !value.is_null() {
+        spec.entry(group).or_insert_with(|| json!({}))[field] = value;
+    }
 }
 
 /// `retry`.

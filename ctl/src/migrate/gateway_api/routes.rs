@@ -7,7 +7,7 @@ use meshgate_core::snapshot::HostPattern;
 use serde_json::{Map, Value, json};
 
 use super::drafts::{Draft, DraftRule, MAX_RULES};
-use super::gateway::{Listeners, Parent, hostname, slug};
+use super::gateway::{Listeners, hostname, parent_ref, slug};
 use super::hosts::Class;
 use super::objects::Objects;
 use super::paths::Path;
@@ -20,6 +20,9 @@ use crate::migrate::inventory::{entries, items, text};
 const MAX_HOSTS: usize = 16;
 const MAX_PARENTS: usize = 32;
 
+/// The fields that only undo a default of the Gateway, and so do not decide about a policy's name.
+const OVERRIDES: [&str; 2] = ["https", "defaultMaxBodySize"];
+
 const EXTERNAL_DNS: &str = "external-dns.alpha.kubernetes.io/";
 
 /// Generates the routes of one class.
@@ -27,8 +30,8 @@ pub struct RouteWriter<'a> {
     source: &'a Source<'a>,
     class: &'a Class<'a>,
     listeners: Listeners,
-    /// The policies of each Ingress. Its hosts share them, as they shared its rate limits. A namespace's policy with the
-    /// defaults of the class is listed under its own name.
+    /// The policies of each Ingress. Its hosts share them, as they shared its rate limits. A namespace's policy that only
+    /// decides about the redirect to HTTPS is listed under its own name.
     policies: BTreeMap<ObjectRef, Vec<(PolicySpec, ObjectRef)>>,
 }
 
@@ -50,9 +53,9 @@ impl<'a> RouteWriter<'a> {
         let names = route_names(self.source, self.class);
         for (host, draft) in drafts {
             let name = names.get(&(&draft.ingress, host)).map_or(&*draft.ingress.name, String::as_str);
-            let groups = by_name.entry((&draft.ingress, format!("{name}{}", draft.suffix))).or_default();
+            let groups = by_name.entry((&draft.ingress, name.to_owned())).or_default();
             let has_room = |group: &Group<'_>| {
-                let parents = self.parents(draft, &[&group.hosts[..], &[host]].concat());
+                let parents = self.parents(&[&group.hosts[..], &[host]].concat());
                 group.hosts.len() < MAX_HOSTS && parents.len() <= MAX_PARENTS
             };
             match groups.iter_mut().find(|group| group.draft == draft && has_room(group)) {
@@ -65,10 +68,10 @@ impl<'a> RouteWriter<'a> {
         }
     }
 
-    fn parents(&self, draft: &Draft, hosts: &[&HostPattern]) -> Vec<&Parent> {
-        let tls_hosts = hosts.iter().filter(|_| draft.on_https).flat_map(|host| self.class.tls_hosts(host));
-        let https = BTreeSet::from_iter(tls_hosts).into_iter().filter_map(|host| self.listeners.https.get(host));
-        draft.on_http.then_some(&self.listeners.http).into_iter().chain(https).collect()
+    fn parents(&self, hosts: &[&HostPattern]) -> Vec<&ObjectRef> {
+        let Listeners { gateway, https, .. } = &self.listeners;
+        let of_hosts = hosts.iter().flat_map(|host| self.class.tls_hosts(host)).filter_map(|host| https.get(host));
+        std::iter::once(gateway).chain(BTreeSet::from_iter(of_hosts.filter(|parent| *parent != gateway))).collect()
     }
 
     fn write_group(&mut self, name: &str, Group { draft, hosts }: &Group<'_>, out: &mut Objects<'_>) {
@@ -76,17 +79,16 @@ impl<'a> RouteWriter<'a> {
         for rules in draft.rules.chunks(MAX_RULES) {
             let mut needed = Vec::new();
             let rules = Vec::from_iter(rules.iter().map(|rule| self.rule(rule, &mut needed, out)));
-            let parents = self.parents(draft, hosts);
+            let parents = self.parents(hosts);
             let spec = compact(json!({
-                "parentRefs": Vec::from_iter(parents.iter().map(|parent| parent.reference(&ingress.namespace))),
+                "parentRefs": Vec::from_iter(parents.iter().map(|parent| parent_ref(parent, &ingress.namespace))),
                 "hostnames": Vec::from_iter(hosts.iter().filter_map(|host| hostname(host))),
                 "rules": rules,
             }));
             let wanted = ObjectRef::new(ObjectKind::HttpRoute, &ingress.namespace, name);
             let route = out.add_for(&ingress.name, &wanted, spec);
             out.annotate(&route, self.external_dns_annotations(ingress, hosts));
-            let parents = parents.into_iter().chain([&self.listeners.http]);
-            let of_parents = parents.flat_map(|it| it.companions.iter().chain([&it.object]));
+            let of_parents = parents.into_iter().chain(&self.listeners.companions);
             for object in of_parents.chain(&needed).chain([&route]) {
                 hosts.iter().for_each(|host| out.need(object, &self.class.id(host)));
             }
@@ -114,31 +116,26 @@ impl<'a> RouteWriter<'a> {
     }
 
     fn policy(&mut self, ingress: &ObjectRef, spec: &PolicySpec, out: &mut Objects<'_>) -> ObjectRef {
-        let defaults = format!("{}-defaults", self.class.name);
-        let defaults = ObjectRef::new(ObjectKind::RoutePolicy, &ingress.namespace, &defaults);
-        let is_shared = self.has_only_defaults(ingress, spec);
-        let known = self.policies.entry(if is_shared { defaults.clone() } else { ingress.clone() }).or_default();
+        let named = |name: &str| ObjectRef::new(ObjectKind::RoutePolicy, &ingress.namespace, name);
+        let shared = [("Always", "https"), ("Never", "no-redirect")].into_iter().find_map(|(when, suffix)| {
+            (json!(spec) == json!({"https": {"redirect": when}}))
+                .then(|| named(&format!("{}-{suffix}", self.class.name)))
+        });
+        let known = self.policies.entry(shared.clone().unwrap_or_else(|| ingress.clone())).or_default();
         if let Some((_, name)) = known.iter().find(|(other, _)| other == spec) {
             return name.clone();
         }
-        let suffix = match Vec::from_iter(spec.keys().map(String::as_str))[..] {
+        let suffix = match Vec::from_iter(spec.keys().map(String::as_str).filter(|it| !OVERRIDES.contains(it)))[..] {
             ["directResponse"] => "-not-found",
             ["responseHeaders"] => "-headers",
             ["maxHeadSize"] => "-head-size",
             ["corsHandling"] => "-cors",
             _ => "",
         };
-        let wanted = ObjectRef::new(ObjectKind::RoutePolicy, &ingress.namespace, &format!("{}{suffix}", ingress.name));
-        let name = out.add_for(&ingress.name, if is_shared { &defaults } else { &wanted }, json!(spec));
+        let wanted = shared.unwrap_or_else(|| named(&format!("{}{suffix}", ingress.name)));
+        let name = out.add_for(&ingress.name, &wanted, json!(spec));
         known.push((spec.clone(), name.clone()));
         name
-    }
-
-    /// Whether a policy has only the body size and the timeouts that the class gives an Ingress without annotations.
-    fn has_only_defaults(&self, ingress: &ObjectRef, spec: &PolicySpec) -> bool {
-        let mut annotations = entries(&self.source.manifest(ingress)["metadata"]["annotations"]);
-        spec.keys().all(|field| field == "maxBodySize" || field == "timeouts")
-            && !annotations.any(|(key, _)| ["body-size", "timeout", "snippet"].iter().any(|end| key.ends_with(end)))
     }
 
     /// external-dns must not move the names of other hosts, which may stay Ingresses.

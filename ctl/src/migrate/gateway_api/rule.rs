@@ -1,16 +1,17 @@
 //! Converts one compiled rule of an Ingress. Every match is exhaustive, so that a new filter or statement must be
 //! considered here.
 
-use meshgate_core::object::{Ingress, ObjectKind, ObjectRef};
+use meshgate_core::object::{Ingress, ObjectRef};
 use meshgate_core::sanitize::Cidr;
 use meshgate_core::snapshot::{
-    Authorities, BackendTarget, BackendTls, ErrorBackend, Filter, HeaderModifier, HostPattern, HttpMatch, PathMatch,
-    Rewrite, Rule, Timeouts, ValueMatch,
+    AppProtocol, Authorities, Backend, BackendTarget, BackendTls, ErrorBackend, Filter, HeaderModifier, HostPattern,
+    HttpMatch, Key, PathMatch, Rewrite, Rule, ServicePort, Timeouts, ValueMatch,
 };
 use serde_json::{Value, json};
 
 use super::auth_service;
 use super::class_settings::ClassSettings;
+use super::defaults::Existing;
 use super::filters::{self, Filters, HeaderChanges};
 use super::headers::PolicyHeaders;
 use super::hosts::{Class, HostRule};
@@ -18,23 +19,6 @@ use super::obstacle::{Caveats, Obstacle, unsupported_if};
 use super::paths::{NewPath, Path};
 use super::policy::{self, PolicySpec};
 use super::source::{RewriteStyle, Source};
-
-/// The settings in which an annotation overrides a RoutePolicy. Between two policies of a rule, it would not.
-const SETTINGS: [&str; 13] = [
-    "/hideErrors",
-    "/successHeaders",
-    "/rewrite",
-    "/redirect",
-    "/responseBody",
-    "/maxHeadSize",
-    "/requestBuffering",
-    "/sessionCookie",
-    "/timeouts/send",
-    "/timeouts/idle",
-    "/backend/loadBalancing",
-    "/errorPages",
-    "/retry",
-];
 
 /// The fields of a policy that also apply to a redirect.
 const OF_REDIRECTS: [&str; 5] = ["responseHeaders", "successHeaders", "maxHeadSize", "corsHandling", "redirect"];
@@ -127,11 +111,23 @@ impl RuleConverter<'_> {
         if *broken {
             return Err(Obstacle("meshgate responds to it with 500; see `meshctl analyze`".to_owned()));
         }
-        unsupported_if(method.is_some() || !query.is_empty() || retry.is_some(), "a rule of this form")?;
+        let Timeouts { request, backend_request, idle: _, send: _ } = timeouts;
+        let has_deadline = request.is_some() || backend_request.is_some();
+        unsupported_if(
+            method.is_some() || !query.is_empty() || retry.is_some() || has_deadline,
+            "a rule of this form",
+        )?;
         let mut entry = Entry::catch_all(self.name.clone(), Action::default());
         entry.path = Path::of(path)?;
         entry.headers.clone_from(headers);
-        for filter in filters {
+        for binding in &compiled.route.policies {
+            policy::check_limits_per_route(self.source, &self.name.namespace, &binding.policy.name, self.caveats);
+            entry.action.attached.push(binding.policy.name.to_string());
+        }
+        let behavior = &compiled.route.ingress;
+        let existing = Existing::of(self.source, &self.class.defaults, &entry);
+        let is_balanced_by_policy = behavior.inherited.balancing && existing.sets("/backend/loadBalancing");
+        for filter in filters.iter().filter(|it| !is_balanced_by_policy || !matches!(it, Filter::Balancing(_))) {
             self.filter(filter, path, &mut entry)?;
         }
         let action = &mut entry.action;
@@ -145,29 +141,57 @@ impl RuleConverter<'_> {
         } else {
             // The rule for a canary's header also lists the backend that it does not choose.
             let backends = Vec::from_iter(backends.iter().filter(|backend| headers.is_empty() || backend.weight > 0));
-            for backend in &backends {
-                unsupported_if(backend.target.is_no_paths() || !backend.filters.is_empty(), "a rule without paths")?;
-                let mut reference = self.source.backend_ref(&backend.target, &self.name.namespace)?;
-                reference["weight"] = json!((backends.len() > 1).then_some(backend.weight));
-                action.backends.push(policy::compact(reference));
-                if self.has_unverified_tls(&backend.target) {
-                    policy::set_backend(&mut action.policy, "unverifiedTLS", json!(true));
-                }
+            self.add_backends(&backends, action)?;
+            if !existing.sets("/backend/protocol") {
+                let protocol = self.protocol(&backends, behavior.protocol_of(compiled.index))?;
+                policy::set(&mut action.policy, ["backend", "protocol"], json!(protocol));
             }
             action.session = session.as_ref().map(filters::session).transpose()?;
-            add_timeouts(*timeouts, &mut action.policy)?;
-            let behavior = &compiled.route.ingress;
+            self.class.defaults.add_timeouts(*timeouts, behavior.inherited, &existing, &mut action.policy);
             let cookie = session.as_ref().and_then(|it| policy::session_cookie(it.cookie.as_ref()?, behavior.cookie));
             action.policy.extend(cookie.map(|cookie| ("sessionCookie".to_owned(), cookie)));
             action.policy.extend(behavior.request_buffering.map(|is_on| ("requestBuffering".to_owned(), json!(is_on))));
         }
-        self.class.check_chain(&action.policy)?;
-        for binding in &compiled.route.policies {
-            self.check_settings(&binding.policy.name, &action.policy)?;
-            policy::check_limits_per_route(self.source, &self.name.namespace, &binding.policy.name, self.caveats);
-            action.attached.push(binding.policy.name.to_string());
+        if behavior.is_unlogged && !existing.sets("/accessLog") {
+            action.policy.insert("accessLog".to_owned(), json!(false));
         }
+        self.class.check_chain(&action.policy)?;
         Ok(entry)
+    }
+
+    fn add_backends(&self, backends: &[&Backend], action: &mut Action) -> Result<(), Obstacle> {
+        for backend in backends {
+            unsupported_if(backend.target.is_no_paths() || !backend.filters.is_empty(), "a rule without paths")?;
+            let mut reference = self.source.backend_ref(&backend.target, &self.name.namespace)?;
+            reference["weight"] = json!((backends.len() > 1).then_some(backend.weight));
+            action.backends.push(policy::compact(reference));
+            if self.has_unverified_tls(&backend.target) {
+                policy::set(&mut action.policy, ["backend", "unverifiedTLS"], json!(true));
+            }
+        }
+        Ok(())
+    }
+
+    /// `backend.protocol`, if an Ingress selects HTTP/2 for the port of a backend. That selection ends with the last such
+    /// Ingress. `own` is the protocol that the rule has in place of the port's.
+    fn protocol(&self, backends: &[&Backend], own: Option<AppProtocol>) -> Result<Option<&'static str>, Obstacle> {
+        let ports = Vec::from_iter(backends.iter().filter_map(|backend| match &backend.target {
+            BackendTarget::Service { service, port } => Some((service, self.source.compiled.port(service, *port)?)),
+            _ => None,
+        }));
+        let is_by_ingress = |(service, port): &(&Key, &ServicePort)| {
+            port.app == AppProtocol::H2c && !self.source.has_app_protocol(service, port.port)
+        };
+        let protocol = match own {
+            Some(protocol) => protocol,
+            None if ports.iter().any(is_by_ingress) => {
+                let differ = ports.iter().any(|(_, port)| port.app != AppProtocol::H2c);
+                unsupported_if(differ, "a canary that speaks another protocol")?;
+                AppProtocol::H2c
+            }
+            None => return Ok(None),
+        };
+        Ok(Some(if protocol == AppProtocol::H2c { "HTTP2" } else { "HTTP1" }))
     }
 
     /// The rule that redirects `/docs` to a declared `/docs/`, as nginx does.
@@ -207,7 +231,7 @@ impl RuleConverter<'_> {
                 if limits.concurrent > 0 && self.class.has_concurrency_status {
                     self.caveats.insert("limit-conn-status-code is lost: the status is 503".to_owned());
                 }
-                entry.action.policy.extend(policy::limits(limits)?);
+                entry.action.policy.extend(policy::limits(limits, self.class.rate_limit_status.unwrap_or(503))?);
                 return Ok(());
             }
             Filter::BasicAuth(auth) => {
@@ -221,7 +245,7 @@ impl RuleConverter<'_> {
             }
             Filter::ExternalAuth(auth) => ("externalAuth", policy::external_auth(self.source, auth, own)?),
             Filter::Balancing(balancing) => {
-                policy::set_backend(&mut entry.action.policy, "loadBalancing", policy::balancing(balancing)?);
+                policy::set(&mut entry.action.policy, ["backend", "loadBalancing"], policy::balancing(balancing)?);
                 return Ok(());
             }
             Filter::Failover(failover) => ("retry", policy::retry(failover, self.caveats)?),
@@ -252,28 +276,6 @@ impl RuleConverter<'_> {
         let BackendTarget::Service { service, port } = target else { return false };
         self.source.compiled.port(service, *port).and_then(|port| port.tls.as_ref()).is_some_and(is_unverified)
     }
-
-    fn check_settings(&self, existing: &str, spec: &PolicySpec) -> Result<(), Obstacle> {
-        let name = ObjectRef::new(ObjectKind::RoutePolicy, &self.name.namespace, existing);
-        let theirs = &self.source.manifest(&name)["spec"];
-        let ours = Value::Object(spec.clone());
-        let Some(field) = SETTINGS.iter().find(|it| theirs.pointer(it).is_some() && ours.pointer(it).is_some()) else {
-            return Ok(());
-        };
-        let field = field.replace('/', ".");
-        Err(Obstacle(format!("an annotation or the class overrides spec{field} of {name}; remove one of them")))
-    }
-}
-
-fn add_timeouts(timeouts: Timeouts, spec: &mut PolicySpec) -> Result<(), Obstacle> {
-    let Timeouts { request, backend_request, idle, send } = timeouts;
-    unsupported_if(request.is_some() || backend_request.is_some(), "a rule of this form")?;
-    if idle.is_some() || send.is_some() {
-        let send = send.filter(|send| Some(*send) != idle);
-        let timeouts = json!({"idle": idle.map(policy::duration), "send": send.map(policy::duration)});
-        spec.insert("timeouts".to_owned(), policy::compact(timeouts));
-    }
-    Ok(())
 }
 
 /// Whether `backend.unverifiedTLS` does the same as these settings.

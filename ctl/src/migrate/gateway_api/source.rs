@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::obstacle::Obstacle;
 use crate::failure::Failure;
 use crate::migrate::controller::Controller;
-use crate::migrate::inventory::{Inventory, name, namespace};
+use crate::migrate::inventory::{Inventory, items, name, namespace};
 use crate::migrate::{assess, generate, stand_ins};
 use crate::output::migrate::{Migration, Severity, Step, Verdict};
 
@@ -177,6 +177,12 @@ impl<'a> Source<'a> {
             Spec::Ingress(ingress) => Some(ingress),
             _ => None,
         }
+    }
+
+    /// Whether a port of a Service declares its `appProtocol`.
+    pub fn has_app_protocol(&self, service: &Key, port: u16) -> bool {
+        let service = self.manifest(&ObjectRef::new(ObjectKind::Service, &service.namespace, &service.name));
+        items(&service["spec"]["ports"]).iter().any(|it| it["port"] == port && it["appProtocol"].is_string())
     }
 
     /// An object as written; `Null` if it was not read.

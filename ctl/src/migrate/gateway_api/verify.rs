@@ -6,7 +6,7 @@ use meshgate_api::translation::translate;
 use meshgate_core::compile::GATEWAY_CONTROLLER;
 use meshgate_core::intent::Severity;
 use meshgate_core::object::{Finding, ObjectKind, ObjectRef};
-use meshgate_core::snapshot::{AppProtocol, BackendTarget, ServicePort};
+use meshgate_core::snapshot::{BackendTarget, ServicePort};
 use serde_json::{Value, json};
 
 use super::class_settings::DEFAULT_GATEWAY_CLASS;
@@ -29,7 +29,7 @@ pub fn assumed_class(source: &Source<'_>) -> Option<Value> {
     })
 }
 
-/// The converted hosts whose objects have an error, or whose backends would be spoken to in another protocol.
+/// The converted hosts whose objects have an error, or whose backends would lose their TLS settings.
 pub fn rejected(plan: &Plan<'_>, output: &Objects<'_>) -> BTreeMap<HostId, Kept> {
     let source = plan.source;
     let mut objects = source.objects.clone();
@@ -47,7 +47,7 @@ pub fn rejected(plan: &Plan<'_>, output: &Objects<'_>) -> BTreeMap<HostId, Kept>
         rejected = invalid(output, &after.findings);
     }
     if rejected.is_empty() {
-        rejected = with_other_protocol(plan, &after);
+        rejected = with_other_tls(plan, &after);
     }
     rejected
 }
@@ -66,15 +66,15 @@ fn invalid(output: &Objects<'_>, findings: &[Finding]) -> BTreeMap<HostId, Kept>
     rejected
 }
 
-/// `backend-protocol` is a setting of the Service's port, so it is lost with the last Ingress that has it.
-fn with_other_protocol(plan: &Plan<'_>, after: &Compilation) -> BTreeMap<HostId, Kept> {
+/// `proxy-ssl-*` are settings of the Service's port, so they are lost with the last Ingress that has them.
+fn with_other_tls(plan: &Plan<'_>, after: &Compilation) -> BTreeMap<HostId, Kept> {
     let mut rejected = BTreeMap::new();
     for class in &plan.classes {
         for (pattern, host) in class.hosts.iter().filter(|(it, _)| plan.converted.contains_key(&class.id(it))) {
             let kept = host.rules.iter().find_map(|compiled| {
                 let obstacle = compiled.rule.backends.iter().find_map(|backend| {
                     let BackendTarget::Service { service, port } = &backend.target else { return None };
-                    lost_protocol(plan.source.compiled.port(service, *port)?, after.port(service, *port)?)
+                    lost_tls(plan.source.compiled.port(service, *port)?, after.port(service, *port)?)
                 })?;
                 Some(Kept { ingress: ingress_of(compiled.key), obstacle })
             });
@@ -84,10 +84,7 @@ fn with_other_protocol(plan: &Plan<'_>, after: &Compilation) -> BTreeMap<HostId,
     rejected
 }
 
-fn lost_protocol(before: &ServicePort, after: &ServicePort) -> Option<Obstacle> {
-    if before.tls.as_ref().is_some_and(|tls| before.tls != after.tls && !is_unverified(tls)) {
-        return Some(Obstacle("proxy-ssl-* is not converted; first give the Service a BackendTLSPolicy".to_owned()));
-    }
-    let reason = "backend-protocol is not converted; first set appProtocol: kubernetes.io/h2c on the Service's port";
-    (before.app == AppProtocol::H2c && after.app != before.app).then(|| Obstacle(reason.to_owned()))
+fn lost_tls(before: &ServicePort, after: &ServicePort) -> Option<Obstacle> {
+    let is_lost = before.tls.as_ref().is_some_and(|tls| before.tls != after.tls && !is_unverified(tls));
+    is_lost.then(|| Obstacle("proxy-ssl-* is not converted; first give the Service a BackendTLSPolicy".to_owned()))
 }

@@ -62,7 +62,7 @@ fn reason<'a>(report: &'a Value, name: &str) -> &'a str {
 }
 
 #[test]
-fn a_tls_host_gets_a_listener_set_a_route_and_a_redirect() {
+fn a_tls_host_gets_a_listener_set_and_a_route_that_relies_on_the_gateway() {
     let mut web = with_tls(ingress("shop/a", &[]));
     web["metadata"]["annotations"] = json!({
         "cert-manager.io/cluster-issuer": "acme", "external-dns.alpha.kubernetes.io/ttl": "60", "other.example/a": "b",
@@ -75,13 +75,13 @@ fn a_tls_host_gets_a_listener_set_a_route_and_a_redirect() {
     assert_eq!(set["spec"]["listeners"][0]["tls"], json!({"certificateRefs": [{"name": "cert"}]}));
     let route = find(&report, "HTTPRoute", "a");
     assert_eq!(route["metadata"]["annotations"], json!({"external-dns.alpha.kubernetes.io/ttl": "60"}));
-    assert_eq!(
-        route["spec"]["parentRefs"],
-        json!([{"kind": "ListenerSet", "name": "a", "sectionName": "shop-a.example"}])
-    );
-    let redirect = &rules(&report, "a-redirect")[0]["filters"][0]["requestRedirect"];
-    assert_eq!(*redirect, json!({"scheme": "https", "statusCode": 308}));
-    assert_eq!(find(&report, "RoutePolicy", "meshgate-nginx-defaults")["spec"]["maxBodySize"], "8Mi");
+    let gateway = json!({"namespace": "meshgate-system", "name": "meshgate-nginx-gateway"});
+    assert_eq!(route["spec"]["parentRefs"], json!([gateway, {"kind": "ListenerSet", "name": "a"}]));
+    assert_eq!(route["spec"]["rules"], json!([{"backendRefs": [{"name": "web", "port": 80}]}]));
+    assert_eq!(names(&report, "RoutePolicy"), ["meshgate-nginx-gateway"]);
+    let defaults = &find(&report, "RoutePolicy", "meshgate-nginx-gateway")["spec"];
+    assert_eq!([&defaults["defaultMaxBodySize"], &defaults["https"]["redirect"]], ["8Mi", "WithListener"]);
+    assert_eq!(defaults["https"]["strictTransportSecurity"], "max-age=31536000; includeSubDomains");
 
     assert_eq!(place.convert("-f all.json --write out").code, 0);
     assert!(place.read("out/shop.yaml").contains("kind: ListenerSet"));
@@ -105,6 +105,7 @@ fn restrictions_become_a_policy_that_the_rule_names() {
     assert_eq!(Vec::from_iter(named), ["a", "a-2"]);
     let spec = &find(&report, "RoutePolicy", "a-2")["spec"];
     assert_eq!(spec["addresses"], json!({"allow": ["10.0.0.0/8"]}));
+    assert_eq!(spec["maxBodySize"], "8Mi", "the size is checked before the password");
     assert_eq!(spec["basicAuth"]["secretRef"], json!({"name": "users"}));
     assert_eq!(spec["externalAuth"]["backendRef"], json!({"namespace": "auth", "name": "proxy", "port": 80}));
     let grant = find(&report, "ReferenceGrant", "proxy-for-shop-routepolicy");
@@ -233,7 +234,7 @@ fn a_prefix_rewrite_is_a_difference_and_never_opens_a_restricted_path() {
     ]);
     let report = place.conversion("-f all.json");
     assert_eq!(host(&report, "a.example")["verdict"], "differs");
-    assert_eq!(rules(&report, "a")[0]["filters"][1]["urlRewrite"]["path"]["replacePrefixMatch"], "/");
+    assert_eq!(rules(&report, "a")[0]["filters"][0]["urlRewrite"]["path"]["replacePrefixMatch"], "/");
     assert_eq!(host(&place.conversion("-f all.json --exact"), "a.example")["verdict"], "converted");
     // `/API` would go to the rule without the restriction.
     assert_eq!(host(&report, "b.example")["verdict"], "converted");
@@ -290,7 +291,13 @@ fn a_wildcard_host_still_stands_for_one_label() {
 
 #[test]
 fn common_annotations_convert_without_a_difference() {
-    let cases: [&[(&str, &str)]; 24] = [
+    let cases: [&[(&str, &str)]; 30] = [
+        &[("limit-rps", "5")],
+        &[("backend-protocol", "GRPC")],
+        &[("enable-access-log", "false")],
+        &[("proxy-body-size", "0")],
+        &[("proxy-read-timeout", "3600")],
+        &[("force-ssl-redirect", "true")],
         &[("limit-connections", "5")],
         &[("enable-cors", "true"), ("permanent-redirect", "https://new.example$request_uri")],
         &[("upstream-vhost", "web.internal:8080"), ("upstream-hash-by", "$request_uri")],
@@ -337,10 +344,7 @@ fn behind_a_trusted_proxy_the_reported_scheme_decides_on_the_redirect() {
     assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
     let headers = &find(&report, "RoutePolicy", "meshgate-nginx-gateway")["spec"]["requestHeaders"]["set"];
     assert!(list(headers).contains(&json!({"name": "x-forwarded-for", "template": "$remote_addr"})));
-    let [forward, redirect] = rules(&report, "a") else { panic!("{report:#}") };
-    assert_eq!(forward["matches"][0]["headers"][0]["value"], "(?i)^(https|wss) *(,|$)");
-    assert_eq!(redirect["matches"][0]["headers"], Value::Null);
-    assert_eq!(forward["backendRefs"][0]["name"], "web");
+    assert_eq!(rules(&report, "a"), [json!({"backendRefs": [{"name": "web", "port": 80}]})]);
 }
 
 /// An Ingress with TLS, and one path on each host.
@@ -357,43 +361,61 @@ fn hosts_with_equal_rules_share_a_route() {
     let web = with_hosts(&[("a.test", "/"), ("b.test", "/b"), ("c.test", "/")]);
     let report = Place::with([web]).conversion("-f all.json");
     assert_eq!(report["summary"]["converted"], 3, "{report:#}");
-    assert_eq!(names(&report, "HTTPRoute"), ["a-a.test", "a-a.test-redirect", "a-b.test", "a-b.test-redirect"]);
+    assert_eq!(names(&report, "HTTPRoute"), ["a-a.test", "a-b.test"]);
     let spec = &find(&report, "HTTPRoute", "a-a.test")["spec"];
     assert_eq!(spec["hostnames"], json!(["a.test", "c.test"]));
-    assert_eq!(Vec::from_iter(list(&spec["parentRefs"]).iter().map(|it| &it["sectionName"])), ["a.test", "c.test"]);
+    assert_eq!(list(&spec["parentRefs"]).len(), 2);
 
     let names_of_many = Vec::from_iter((0..20).map(|number| format!("h{number}.test")));
     let many = with_hosts(&Vec::from_iter(names_of_many.iter().map(|name| (name.as_str(), "/"))));
     let report = Place::with([many]).conversion("-f all.json");
     assert_eq!(report["summary"]["converted"], 20, "{report:#}");
-    assert_eq!(names(&report, "HTTPRoute"), ["a", "a-2", "a-redirect", "a-redirect-2"]);
+    assert_eq!(names(&report, "HTTPRoute"), ["a", "a-2"]);
 }
 
 #[test]
-fn ingresses_without_settings_share_the_policy_with_the_defaults() {
-    let own = ingress("shop/c", &[("proxy-body-size", "1m")]);
-    let report = Place::with([ingress("shop/a", &[]), ingress("shop/b", &[]), own]).conversion("-f all.json");
-    assert_eq!(report["summary"]["converted"], 3, "{report:#}");
-    assert_eq!(names(&report, "RoutePolicy"), ["meshgate-nginx-gateway", "c", "meshgate-nginx-defaults"]);
+fn a_rule_has_only_what_differs_from_the_defaults_of_the_gateway() {
+    let plain = |name| with_tls(ingress(name, &[("ssl-redirect", "false")]));
+    let own = ingress("shop/c", &[("proxy-body-size", "0"), ("proxy-read-timeout", "5")]);
+    let report = Place::with([plain("shop/a"), plain("shop/b"), own, ingress("shop/d", &[])]).conversion("-f all.json");
+    assert_eq!(report["summary"]["converted"], 4, "{report:#}");
+    assert_eq!(names(&report, "RoutePolicy"), ["meshgate-nginx-gateway", "c", "meshgate-nginx-no-redirect"]);
+    assert_eq!(find(&report, "RoutePolicy", "c")["spec"], json!({"defaultMaxBodySize": 0, "timeouts": {"idle": "5s"}}));
 }
 
 #[test]
-fn one_policy_sets_hsts_for_all_certificates_of_a_namespace() {
-    let mut second = with_tls(ingress("shop/b", &[]));
-    second["spec"]["tls"][0]["secretName"] = json!("other");
-    let report = Place::with([with_tls(ingress("shop/a", &[])), second]).conversion("-f all.json");
+fn an_existing_policy_still_overrides_the_defaults_of_the_class_and_lifts_no_limit() {
+    let spec =
+        json!({"targetRefs": [{"kind": "Ingress", "name": "a"}], "timeouts": {"idle": "1h"}, "maxBodySize": "1Gi"});
+    let convert = |annotations| {
+        let existing = object(POLICY, "RoutePolicy", "shop/p", spec.clone());
+        Place::with([ingress("shop/a", annotations), existing]).conversion("-f all.json")
+    };
+    let report = convert(&[]);
+    assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
+    assert_eq!(find(&report, "RoutePolicy", "a")["spec"], json!({"maxBodySize": "8Mi"}));
+    assert!(reason(&convert(&[("proxy-read-timeout", "5")]), "shop-a.example").contains("spec.timeouts.idle of"));
+}
+
+#[test]
+fn a_gateway_that_has_routes_without_defaults_gets_none() {
+    let mut earlier =
+        object(POLICY, "RoutePolicy", "meshgate-system/meshgate-nginx-gateway", json!({"refuseTrace": true}));
+    earlier["metadata"]["labels"] = json!({"app.kubernetes.io/created-by": "meshctl-migrate"});
+    let report = Place::with([with_tls(ingress("shop/a", &[])), earlier]).conversion("-f all.json");
+    assert_eq!(host(&report, "shop-a.example")["verdict"], "converted", "{report:#}");
+    assert_eq!(find(&report, "RoutePolicy", "meshgate-nginx-gateway")["spec"]["https"]["redirect"], Value::Null);
+    let own = json!({"https": {"redirect": "Always"}, "maxBodySize": "8Mi", "timeouts": {"idle": "1m"}});
+    assert_eq!(find(&report, "RoutePolicy", "a")["spec"], own);
+}
+
+#[test]
+fn two_ingresses_keep_their_protocols_for_one_port() {
+    let report = Place::with([ingress("shop/web", &[]), ingress("shop/rpc", &[("backend-protocol", "GRPC")])]);
+    let report = report.conversion("-f all.json");
     assert_eq!(report["summary"]["converted"], 2, "{report:#}");
-    assert_eq!(names(&report, "ListenerSet"), ["a", "b"]);
-    assert_eq!(Vec::from_iter(names(&report, "RoutePolicy").iter().filter(|it| it.ends_with("hsts"))).len(), 1);
-}
-
-#[test]
-fn one_redirect_to_https_stands_for_all_paths_of_a_host() {
-    let ingresses =
-        [("shop/a", "/"), ("shop/b", "/b")].map(|(name, path)| with_tls(on("a.test", path, ingress(name, &[]))));
-    let report = Place::with(ingresses).conversion("-f all.json");
-    assert_eq!(host(&report, "a.test")["verdict"], "converted", "{report:#}");
-    assert_eq!(names(&report, "HTTPRoute"), ["a", "a-redirect", "b"]);
+    let protocol = |name| &find(&report, "RoutePolicy", name)["spec"]["backend"]["protocol"];
+    assert_eq!(["web", "rpc"].map(protocol), ["HTTP1", "HTTP2"]);
 }
 
 #[test]
@@ -413,7 +435,7 @@ fn overlapping_regexes_of_one_namespace_keep_their_order_in_one_route() {
     let report = Place::with([wide.clone(), narrow("shop/b")]).conversion("-f all.json");
     assert_eq!(host(&report, "a.test")["verdict"], "converted", "{report:#}");
     let policies = rules(&report, "a").iter().map(|rule| &rule["filters"][0]["extensionRef"]["name"]);
-    assert_eq!(Vec::from_iter(policies), ["b", "meshgate-nginx-defaults"]);
+    assert_eq!(Vec::from_iter(policies), [&json!("b"), &Value::Null]);
 
     let report = Place::with([wide, narrow("bank/b"), service("bank/web")]).conversion("-f all.json");
     assert!(reason(&report, "a.test").contains("overlapping paths"));
@@ -523,15 +545,22 @@ fn unmatched_requests_do_not_fall_through_to_a_wildcard() {
     let objects = [on("a.example", "/a", ingress("shop/a", &[])), on("*.example", "/", ingress("shop/wild", &[]))];
     let report = Place::with(objects).conversion("-f all.json");
     assert_eq!(rules(&report, "a")[1]["filters"][0]["extensionRef"]["name"], "a-not-found");
-    assert_eq!(find(&report, "RoutePolicy", "a-not-found")["spec"], json!({"directResponse": {"status": 404}}));
+    assert_eq!(
+        find(&report, "RoutePolicy", "a-not-found")["spec"],
+        json!({"defaultMaxBodySize": 0, "directResponse": {"status": 404}})
+    );
 }
 
 #[test]
 fn a_backend_that_would_change_keeps_its_host() {
     let mut named = ingress("blog/named", &[]);
     named["spec"]["rules"][0]["http"]["paths"][0]["backend"]["service"]["port"] = json!({"name": "http"});
-    let report = Place::with([ingress("shop/rpc", &[("backend-protocol", "GRPC")]), named]).conversion("-f all.json");
-    assert!(reason(&report, "shop-rpc.example").contains("appProtocol"));
+    let tls = ingress(
+        "shop/tls",
+        &[("backend-protocol", "HTTPS"), ("proxy-ssl-name", "pods.example"), ("proxy-ssl-server-name", "on")],
+    );
+    let report = Place::with([tls, named]).conversion("-f all.json");
+    assert!(reason(&report, "shop-tls.example").contains("BackendTLSPolicy"));
     assert!(reason(&report, "blog-named.example").contains("add Service blog/web"));
     assert_eq!(report["manifests"], json!([]));
 }
@@ -614,11 +643,12 @@ fn a_second_run_gives_the_same_files_even_after_the_first_was_applied() {
 
 #[test]
 fn a_later_run_takes_nothing_from_a_host_that_has_moved() {
-    let blocked = ingress("shop/a-redirect", &[("limit-rps", "5"), ("limit-allowlist", "10.0.0.0/8")]);
-    let place = Place::with([with_tls(ingress("shop/a", &[])), blocked]);
-    assert_eq!(names(&place.conversion("-f all.json --write out"), "HTTPRoute"), ["a", "a-redirect-2"]);
+    let blocked = ingress("shop/a-2", &[("limit-rps", "5"), ("limit-allowlist", "10.0.0.0/8")]);
+    let hosts = Vec::from_iter((0..20).map(|number| format!("h{number}.test")));
+    let place = Place::with([with_hosts(&Vec::from_iter(hosts.iter().map(|name| (name.as_str(), "/")))), blocked]);
+    assert_eq!(names(&place.conversion("-f all.json --write out"), "HTTPRoute"), ["a", "a-3"]);
     let written = place.read("out/shop.yaml");
-    place.write("all.json", &Place::with([ingress("shop/a-redirect", &[])]).read("all.json"));
+    place.write("all.json", &Place::with([ingress("shop/a-2", &[])]).read("all.json"));
     let run = place.convert("-f all.json --write out");
     assert!(run.code == 2 && run.stderr.contains("which this run does not generate"), "{}", run.stderr);
     assert_eq!(place.read("out/shop.yaml"), written);
@@ -651,7 +681,7 @@ fn a_header_never_gets_the_part_of_a_chain_that_the_class_hides() {
 #[test]
 fn a_cluster_is_read_without_secrets_and_hidden_policies_keep_every_host() {
     let place = Place::with([with_tls(ingress("shop/a", &[])), ingress("blog/b", &[]), service("blog/web")]);
-    assert_eq!(names(&place.conversion(""), "HTTPRoute"), ["b", "a", "a-redirect"]);
+    assert_eq!(names(&place.conversion(""), "HTTPRoute"), ["b", "a"]);
     assert_eq!(names(&place.conversion("-n blog"), "HTTPRoute"), ["b"]);
     let calls = place.read("calls");
     assert!(calls.contains("routepolicies") && !calls.contains("secret"), "{calls}");
@@ -692,7 +722,6 @@ fn diff_finds_what_a_conversion_cannot_keep() {
     let cases = [
         (vec![ingress("shop/a", &redirect)], "CORS: "),
         (vec![ingress("shop/a", &any_of)], "becomes no password is asked for"),
-        (vec![ingress("shop/a", &[("limit-rps", "5")])], "rate limit response: "),
         (vec![ingress("shop/a", &[]), canary], "fallback of a canary without ready pods: "),
     ];
     for (objects, expected) in cases {
