@@ -198,7 +198,7 @@ fn a_route_selects_the_protocol_of_its_backend() {
 fn two_ingresses_speak_different_protocols_to_one_port() {
     let (backend, lines) = observed_pod(Duration::ZERO);
     let ingresses = [ingress("web", "/", "both", &[]), ingress("rpc", "/rpc", "both", &["backend-protocol: GRPC"])];
-    let site = nginx_class::Site::start(222, "", "", [ingresses, service("both", backend)].concat());
+    let site = nginx_class::Site::start(251, "", "", [ingresses, service("both", backend)].concat());
     assert_has(&site.get("/", ""), &["HTTP/1.1 200"]);
     assert!(!spoke_http2(&lines));
     site.get("/rpc", "");
@@ -215,7 +215,7 @@ fn a_policy_overrides_the_timeout_of_the_class_and_not_that_of_an_annotation() {
         manifest("RoutePolicy", "patient", &format!("spec: {{{targets}, timeouts: {{idle: 1m}}}}")),
     ];
     objects.extend(service("slow", observed_pod(Duration::from_secs(3)).0));
-    let site = nginx_class::Site::start(179, "proxy-read-timeout: '1'", "", objects);
+    let site = nginx_class::Site::start(252, "proxy-read-timeout: '1'", "", objects);
     assert_has(&site.get("/inherits", ""), &["HTTP/1.1 200"]);
     assert_has(&site.get("/declares", ""), &["HTTP/1.1 504"]);
 }
