@@ -8,6 +8,7 @@ import threading
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
+from urllib.parse import urlsplit
 
 from diff_mutations import credentials, pods
 from diff_mutations.client import ADDRESS, Client
@@ -94,14 +95,20 @@ def describe(request: Request) -> str:
     return f"{request.method} {request.url} from {request.source}{headers}"
 
 
+def is_final_redirect(request: Request, seen: Exchange) -> bool:
+    """Whether the response leads elsewhere. A redirect to HTTPS shows nothing of what the host does with the request."""
+    asked = urlsplit(request.url)
+    targets = map(urlsplit, seen.details.get(("target", "location"), []))
+    return seen.status // 100 == 3 and any((to.scheme, to.netloc, to.path) != ("https", asked.netloc, asked.path or "/") for to in targets)
+
+
 def problems(requests: list[Request], before: list[Exchange], after: list[Exchange], verbose: bool) -> list[str]:
     """Unless `verbose`, one example stands for the requests that differ in the same respect."""
     examples: dict[str, list[str]] = {}
     for request, old, new in zip(requests, before, after, strict=True):
         for what, how in disagreements(old, new):
             examples.setdefault(what, []).append(f"{describe(request)}: {how}" if how else describe(request))
-    kinds = {one.status // 100 for one in before}
-    only_redirects = 3 in kinds and 5 not in kinds
+    only_redirects = any(map(is_final_redirect, requests, before)) and all(one.status < 500 for one in before)
     if not examples and not only_redirects and not any(one.pods for one in before):
         return ["no request reaches a pod, so the agreement shows nothing"]
     return [line for what, found in examples.items()
