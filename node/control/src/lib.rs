@@ -104,6 +104,10 @@ pub trait ReplicaView: Send + Sync {
     fn has_gateway_on(&self, _nodes: &BTreeSet<String>) -> bool {
         true
     }
+    /// A live gateway that has not yet reported that it serves this head, or a later one, with all of its sealing keys.
+    fn gateway_without_keys(&self, _head: SnapshotId) -> Option<String> {
+        None
+    }
 }
 
 /// Makes the signing key of an epoch.

@@ -46,9 +46,10 @@ spec:
     )
 }
 
-/// Stands for the replica: applies commits, in order, to a snapshot.
+/// Stands for the replica: applies commits, in order, to a snapshot. It may have an older peer, and a gateway that
+/// lacks keys.
 #[derive(Clone, Default)]
-struct Applied(Arc<Mutex<(SnapshotId, Snapshot)>>, Arc<AtomicBool>);
+struct Applied(Arc<Mutex<(SnapshotId, Snapshot)>>, Arc<AtomicBool>, Arc<Mutex<Option<String>>>);
 
 impl ReplicaView for Applied {
     fn held(&self) -> (SnapshotId, Snapshot) {
@@ -65,6 +66,9 @@ impl ReplicaView for Applied {
     }
     fn has_older_peers(&self) -> bool {
         self.1.load(Ordering::Relaxed)
+    }
+    fn gateway_without_keys(&self, _: SnapshotId) -> Option<String> {
+        self.2.lock().unwrap().clone()
     }
 }
 

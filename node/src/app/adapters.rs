@@ -13,6 +13,7 @@ use meshgate_ambient::peer::CapturedPods;
 use meshgate_control::ReplicaView;
 use meshgate_control::kubernetes::status::{PeerAck, PeerAcks, Peers};
 use meshgate_control::source::Nodes;
+use meshgate_core::session;
 use meshgate_core::snapshot::{Key, SnapshotId, feature};
 use meshgate_core::table::Table;
 use meshgate_dataplane::proxy::{ProxyContext, Totals};
@@ -244,6 +245,13 @@ impl ReplicaView for LocalReplicaView {
 
     fn has_gateway_on(&self, nodes: &BTreeSet<String>) -> bool {
         self.members.borrow().nodes().any(|member| member.facts.roles.gateway && nodes.contains(&*member.facts.node.0))
+    }
+
+    fn gateway_without_keys(&self, head: SnapshotId) -> Option<String> {
+        let (members, keys) = (self.members.borrow().clone(), session::sealing_key());
+        let has_keys = |follower: &Follower| follower.ack.live >= head && !follower.ack.holds(&keys);
+        let mut gateways = members.alive().filter(|member| member.facts.roles.gateway).map(|it| &it.facts.node);
+        self.followers.read(|all| gateways.find(|node| !all.get(*node).is_some_and(has_keys)).map(NodeName::to_string))
     }
 }
 

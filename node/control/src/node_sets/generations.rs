@@ -1,6 +1,6 @@
 //! Moves the mesh to the generation of sealing keys that the operator asks for.
 //!
-//! The new keys first only open, so that every peer has them before any seals with them. They are not published while
+//! The new keys first only open, so that every gateway has them before any seals with them. They are not published while
 //! a node drains that had left its set before the request, because the request may be meant to shut that node out.
 
 use std::time::{Duration, Instant};
@@ -9,13 +9,15 @@ use meshgate_api::parse_duration;
 use meshgate_core::compile::codes;
 use meshgate_core::object::Finding;
 use meshgate_core::snapshot::KeyGenerations;
-use tracing::info;
+use tracing::{info, warn};
 
 use super::key_source::SealingKeySource;
 use crate::ready_since::now as unix_time;
 
-/// How long new keys only open.
+/// The shortest time for which new keys only open. It covers the gateways that the leader does not know yet.
 const DISTRIBUTION_TIME: Duration = Duration::from_secs(3);
+/// The longest such time. A compromised node must not be able to keep its keys in use by reporting that it lacks the new ones.
+const MAX_DISTRIBUTION_TIME: Duration = Duration::from_secs(60);
 /// The most earlier generations that still open. An invalid cookie is tried with each.
 const MAX_RETIRED: usize = 4;
 /// The most replaced generations whose names are refused.
@@ -80,14 +82,15 @@ impl Generations {
         self.next.is_some() || !self.state.current.is_empty()
     }
 
-    /// Takes the next step. `drained_at` is when all former members will have stopped serving.
-    pub(super) fn update(&mut self, drained_at: Option<Instant>) {
+    /// Takes the next step. `drained_at` is when all former members will have stopped serving. `slow_gateway` names
+    /// a gateway that lacks some of the published keys.
+    pub(super) fn update(&mut self, drained_at: Option<Instant>, slow_gateway: impl FnOnce() -> Option<String>) {
         let text = self.requested();
         let request = parse(&text).filter(|request| !self.is_replaced(request));
         self.next.take_if(|next| request.as_ref().is_none_or(|request| request.name != next.name));
         if let Some(Request { name, grace }) = request {
             if name != self.state.current {
-                self.advance(name, drained_at);
+                self.advance(name, drained_at, slow_gateway);
             }
             if name == self.state.current {
                 let latest = unix_time() + grace.as_secs();
@@ -102,14 +105,19 @@ impl Generations {
         self.state.replaced.iter().any(|name| name == request.name)
     }
 
-    fn advance(&mut self, name: &str, drained_at: Option<Instant>) {
+    fn advance(&mut self, name: &str, drained_at: Option<Instant>, slow_gateway: impl FnOnce() -> Option<String>) {
         let now = Instant::now();
         let not_before = drained_at.unwrap_or(now);
         let next = self.next.get_or_insert_with(|| Next { name: name.to_owned(), not_before, published_at: None });
         // The margin covers the time since the drains were checked.
         let is_drained = drained_at.is_none() || now > next.not_before + DISTRIBUTION_TIME;
-        if !is_drained || next.published_at.get_or_insert(now).elapsed() < DISTRIBUTION_TIME {
-            return;
+        let waited = is_drained.then(|| next.published_at.get_or_insert(now).elapsed());
+        let Some(waited) = waited.filter(|waited| *waited >= DISTRIBUTION_TIME) else { return };
+        if let Some(node) = slow_gateway() {
+            if waited < MAX_DISTRIBUTION_TIME {
+                return;
+            }
+            warn!(node, "a gateway still lacks the new keys; until it has them, its routes with credentials fail");
         }
         self.next = None;
         if self.state.replaced.len() >= MAX_REPLACED {

@@ -61,6 +61,8 @@ pub(crate) struct NodeSets<'a> {
     sets: BTreeMap<NodeSelector, NodeSet>,
     /// The keys that this term has given out.
     offered: Vec<KeyHash>,
+    /// The first head of this term that has the current keys of all sets.
+    keys_since: Option<SnapshotId>,
     /// The sets that have members, but no gateway on any of them.
     without_gateways: BTreeSet<NodeSelector>,
     began: Instant,
@@ -96,6 +98,7 @@ impl<'a> NodeSets<'a> {
             placements: Placements::default(),
             sets,
             offered: Vec::new(),
+            keys_since: None,
             without_gateways: BTreeSet::new(),
             began: Instant::now(),
             updated_at: None,
@@ -166,7 +169,11 @@ impl<'a> NodeSets<'a> {
     fn update(&mut self, pending: &mut Resources, has_other_gateways: bool) {
         let generation_before = self.generations.state.current.clone();
         self.membership.update(self.labels.all());
-        self.generations.update(self.membership.drained_at());
+        // If a commit has failed, no gateway knows the keys in it.
+        if !pending.keys().any(|key| key.kind == Kind::NODE_SET) {
+            let slow_gateway = || self.config.replica.gateway_without_keys(self.keys_since?);
+            self.generations.update(self.membership.drained_at(), slow_gateway);
+        }
         let mut sets = self.membership.node_sets();
         if self.generations.has_rotated() {
             sets.entry(NodeSelector::default()).or_default().generations = self.generations.state.clone();
@@ -196,8 +203,9 @@ impl<'a> NodeSets<'a> {
     /// Tells the writers about a commit before any peer can acknowledge it.
     pub(crate) fn record_commit(&mut self, store: &StatusStore, head: SnapshotId, changed: &[Key]) {
         if changed.iter().any(|key| key.kind == Kind::NODE_SET) {
-            self.placements.since = head;
+            (self.placements.since, self.keys_since) = (head, None);
         }
+        self.keys_since.get_or_insert(head);
         store.set_placements(self.placements.clone());
     }
 

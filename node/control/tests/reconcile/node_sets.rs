@@ -3,6 +3,7 @@
 use std::fs;
 use std::path::Path;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use meshgate_core::intent::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::{Key, Kind, Resource, SecretValue, feature};
@@ -100,7 +101,14 @@ async fn only_the_current_key_of_its_set_opens_a_secret() {
         open_secret(sealed, root.key(set, generation).secret_der()).is_some()
     };
     assert!(opens("edge=a", "1") && !opens("edge=b", "1") && !opens("", "1"));
+    *applied.2.lock().unwrap() = Some("slow".to_owned());
     fs::write(folder.path().join("ca/key-generation"), "2,grace=1h").unwrap();
+    running.next(&applied).await;
+    while let Ok(commit) = tokio::time::timeout(Duration::from_secs(5), running.commits.recv()).await {
+        applied.apply(&commit.unwrap());
+    }
+    assert!(opens("edge=a", "1"), "the secret was sealed with a key that a gateway lacks");
+    *applied.2.lock().unwrap() = None;
     while !opens("edge=a", "2") {
         running.next(&applied).await;
     }
