@@ -57,13 +57,24 @@ def comparable(objects: Objects) -> str:
     return text
 
 
+def move_address_mode(objects: Objects) -> None:
+    """Moves the address mode from the variable that a component sets to the configuration file, where the chart has it."""
+    variables = pod(objects, RECONCILER)["containers"][0]["env"]
+    for variable in [one for one in variables if one["name"] == "MESHGATE_GATEWAY_ADDRESSES"]:
+        variables.remove(variable)
+        data = next(one["data"] for key, one in objects.items() if key.startswith("ConfigMap/meshgate-reconciler-config"))
+        mode = {"kubernetes": {"gatewayAddresses": yaml.safe_load(variable["value"])}}
+        data["reconciler.yaml"] = yaml.safe_dump(merged(yaml.safe_load(data["reconciler.yaml"]), mode))
+
+
 class SameObjects(unittest.TestCase):
     def check(self, *components: str) -> None:
         values = functools.reduce(merged, (COMPONENTS[one] for one in components), {})
         apis = () if "ingress-only" in components else (GATEWAY_API,)
         expected = kustomize(*components)
         del expected["Namespace/meshgate-system"]  # Helm needs it before it can store a release.
-        # The one intended difference. The comments at both probes give the reasons.
+        move_address_mode(expected)
+        # The one intended difference in effect. The comments at both probes give the reasons.
         pod(expected)["containers"][0]["readinessProbe"]["httpGet"]["path"] = "/readyz/0.3"
         sides = [comparable(one).splitlines() for one in (expected, chart("--no-hooks", values=values, apis=apis))]
         difference = "\n".join(difflib.unified_diff(sides[0], sides[1], "kustomization", "chart", lineterm=""))

@@ -8,7 +8,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use clap::{Parser, Subcommand};
-use meshgate_config::{Config, ExtendedConfig, Overrides, Role};
+use meshgate_config::{Config, ExtendedConfig, GatewayAddresses, Overrides, Role};
 use meshgate_control::kubernetes::{PolicyName, addresses, client, daemonset, release_specs};
 use meshgate_core::traffic_filter::OutcomeFilter;
 use meshgate_node::app;
@@ -131,6 +131,10 @@ struct Run {
     /// Let the leader scale idle workloads to zero and back. Same as `kubernetes: {scaleToZero: true}`.
     #[arg(long, env = "MESHGATE_SCALE_TO_ZERO")]
     scale_to_zero: bool,
+    /// How Gateways get addresses, such as `{mode: host}`. Overrides `kubernetes.gatewayAddresses` in the configuration
+    /// file.
+    #[arg(long, env = "MESHGATE_GATEWAY_ADDRESSES", value_name = "YAML")]
+    gateway_addresses: Option<GatewayAddresses>,
     /// Take over the sockets of a running gateway of the same node, and hand them to the next one.
     #[arg(long, env = "MESHGATE_HANDOVER")]
     handover: bool,
@@ -191,7 +195,12 @@ impl Run {
             enrollment: self.enrollment,
             accept_bypassed_policies: self.accept_bypassed_policies,
         };
-        let loaded = ExtendedConfig::load(&self.config, overrides)?;
+        let mut loaded = ExtendedConfig::load(&self.config, overrides)?;
+        if let Some(addresses) = self.gateway_addresses {
+            let needs_cluster =
+                "--gateway-addresses (MESHGATE_GATEWAY_ADDRESSES) needs `kubernetes` in the configuration";
+            loaded.config.kubernetes.as_mut().context(needs_cluster)?.gateway_addresses = addresses;
+        }
         let mut options = app::RunOptions::default();
         options.with_parent = self.with_parent;
         options.handover = self.handover;

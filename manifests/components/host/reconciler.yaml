@@ -1,10 +1,13 @@
-roles: [reconciler]
-kubernetes:
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: meshgate-reconciler
   namespace: meshgate-system
-  gatewayAddresses:
-    mode: host
-run: /run/meshgate
-state: /var/lib/meshgate
-# Same as in base/config/reconciler.yaml.
-drainLeadSeconds: 6
-drainSeconds: 4
+spec:
+  template:
+    spec:
+      containers:
+      - name: meshgate
+        env:
+        # Same as `kubernetes.gatewayAddresses` in the configuration file.
+        - {name: MESHGATE_GATEWAY_ADDRESSES, value: "{mode: host}"}

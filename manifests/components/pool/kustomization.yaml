@@ -4,13 +4,8 @@ apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 components:
 - ../low-ports
-configMapGenerator:
-- name: meshgate-reconciler-config
-  namespace: meshgate-system
-  behavior: merge
-  files:
-  - reconciler.yaml
 patches:
+- path: reconciler.yaml
 - target: {kind: DaemonSet, name: meshgate-gateway}
   patch: |-
     apiVersion: apps/v1

@@ -46,6 +46,17 @@ impl Default for GatewayAddresses {
     }
 }
 
+impl std::str::FromStr for GatewayAddresses {
+    type Err = anyhow::Error;
+
+    /// Reads and validates the value of `kubernetes.gatewayAddresses`, as YAML.
+    fn from_str(text: &str) -> anyhow::Result<Self> {
+        let addresses: Self = crate::from_yaml(text)?;
+        addresses.mode()?;
+        Ok(addresses)
+    }
+}
+
 impl GatewayAddresses {
     /// Converts the settings for the compiler.
     ///

@@ -86,6 +86,15 @@ fn on_a_cluster_the_address_is_given() {
 }
 
 #[test]
+fn the_address_mode_of_a_flag_is_validated() {
+    assert_eq!("{mode: host}".parse::<GatewayAddresses>().unwrap(), GatewayAddresses::Host);
+    for (text, problem) in [("{mode: pool, ranges: [10.0.0.0/33]}", "ranges[0]"), ("{mode: hots}", "hots")] {
+        let error = text.parse::<GatewayAddresses>().unwrap_err().to_string();
+        assert!(error.contains(problem), "{error}");
+    }
+}
+
+#[test]
 fn timings_and_published_addresses_are_read() {
     let keys = "{lease: {durationSeconds: 30, retryMilliseconds: 2000}, gatewayAddresses: {mode: service, \
                     serviceType: NodePort}, publish: {nodeAddresses: None, addresses: [192.0.2.1, lb.example.com]}}";
