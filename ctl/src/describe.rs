@@ -259,8 +259,26 @@ async fn endpoints(mesh: &Mesh, object: &Object) -> Result<Option<Endpoints>, Fa
         let qualified = format!("{}/{}", object.namespace, object.name);
         listed.endpoints.retain(|it| it.pod == object.name || it.pod == qualified);
         listed.empty_backends.clear();
+    } else if has_rules(object) {
+        let others = backends_of_namesakes(mesh, object).await;
+        listed.endpoints.retain(|it| !others.contains(&kinds::backend(&it.backend)));
+        listed.empty_backends.retain(|it| !others.contains(&kinds::backend(it)));
     }
     Ok(Some(listed.into()))
+}
+
+/// The backends that only a route of another kind with this route's name uses. A peer selects endpoints by that name alone.
+async fn backends_of_namesakes(mesh: &Mesh, route: &Object) -> BTreeSet<String> {
+    let request = ListRoutesRequest { namespace: route.namespace.clone(), ..ListRoutesRequest::default() };
+    // The section of the rules reports a failure of this call.
+    let listed = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(request.clone()).await).await;
+    let rules = listed.map(|listed| listed.routes).unwrap_or_default();
+    let words = |is_own: bool| {
+        let named = rules.iter().filter(|it| it.name == route.name && (it.kind == route.kind) == is_own);
+        let texts = named.flat_map(|it| [&it.qualified_backends, &it.qualified_policies]);
+        BTreeSet::from_iter(texts.flat_map(|text| text.split([' ', ',', ';', '(', ')', '='])).map(str::to_owned))
+    };
+    &words(false) - &words(true)
 }
 
 /// For a route or a Service. A peer that does not record failures counts as missing.

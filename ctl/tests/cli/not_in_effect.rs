@@ -97,3 +97,17 @@ fn a_resource_over_quota_shows_in_the_views_of_its_kind() {
         }
     }
 }
+
+#[test]
+fn describe_leaves_out_the_endpoints_of_a_route_with_the_same_name_and_another_kind() {
+    let fake = inspect::current();
+    let mut namesake = mesh::routes().routes.swap_remove(0);
+    namesake.kind = "GRPCRoute".into();
+    namesake.qualified_backends = "service/shop/cart:8080 50%, service/shop/cart:9090 50%".into();
+    fake.routes.lock().unwrap().routes.push(namesake);
+    let peer = fake.serve();
+    let [own, other] =
+        ["httproute", "grpcroute"].map(|kind| peer.run(&format!("describe {kind}/shop/cart -o json")).stdout);
+    assert!(own.contains("10.0.0.7:3000") && !own.contains("cart:9090"), "{own}");
+    assert!(other.contains("10.0.0.7:3000") && other.contains("\"shop/cart:9090"), "{other}");
+}
