@@ -3,7 +3,8 @@
 use std::collections::BTreeSet;
 
 use meshgate_api::translation::translate;
-use meshgate_core::intent::{Certificate, Passwords, PortRef};
+use meshgate_core::htpasswd;
+use meshgate_core::intent::{BasicAuthOptions, Certificate, Passwords, PortRef};
 use meshgate_core::object::{Meta, Object, ObjectRef, Spec};
 use serde_json::json;
 
@@ -29,6 +30,11 @@ impl Expected {
             PortRef::Number(number) => self.port_numbers.insert(*number),
             PortRef::Name(name) => self.port_names.insert(name.clone()),
         };
+    }
+
+    /// Expects the users of an Ingress's `auth-secret`, in the form that it names.
+    pub fn users(&mut self, options: &BasicAuthOptions) {
+        self.passwords = Some(if options.is_map { htpasswd::FROM_MAP } else { b"" });
     }
 
     /// A Service with the expected ports and those that a URL implies, over both TCP and UDP.

@@ -4,7 +4,6 @@
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 
-use meshgate_core::htpasswd;
 use meshgate_core::intent::{BackendRef, DeclaredKeys, Filter, ObjectReference, TrustBundle};
 use meshgate_core::object::{ClientId, InferencePool, Ingress, Object, ObjectKind, ObjectRef, RoutePolicy, Spec};
 use meshgate_core::resource::Resource;
@@ -71,8 +70,7 @@ impl Wanted {
             self.port(namespace, backend);
         }
         if let Some(passwords) = &ingress.options.passwords {
-            let start: &[u8] = if passwords.is_map { htpasswd::FROM_MAP } else { b"" };
-            self.secret(namespace, &passwords.secret).passwords = Some(start);
+            self.secret(namespace, &passwords.secret).users(passwords);
         }
         for tls in &ingress.tls {
             let Some(secret) = &tls.secret else { continue };

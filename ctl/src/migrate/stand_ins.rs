@@ -64,12 +64,10 @@ fn expect(inventory: &Inventory, referrer: &Object, target: &ObjectRef, expected
     expected.hosts.extend(ingress.tls.iter().flat_map(|tls| tls.hosts.iter().chain(&tls.aliases)).cloned());
     expected.hosts.extend(ingress.paths.iter().filter_map(|path| path.host.clone()));
     let manifest = inventory.get(&referrer.meta.object).unwrap_or(&Value::Null);
-    let annotations = entries(&manifest["metadata"]["annotations"]).map(|(key, value)| (key, text(value).trim()));
-    for (key, value) in annotations {
-        if key.ends_with("/auth-secret") && value.rsplit('/').next() == Some(&*target.name) {
-            expected.passwords = Some(b"");
-        }
-        expected.port_numbers.extend(port_in_url(value, target));
+    let annotations = entries(&manifest["metadata"]["annotations"]).map(|(_, value)| text(value).trim());
+    expected.port_numbers.extend(annotations.filter_map(|value| port_in_url(value, target)));
+    if let Some(passwords) = ingress.options.passwords.as_ref().filter(|it| *it.secret.name == *target.name) {
+        expected.users(passwords);
     }
 }
 

@@ -109,8 +109,9 @@ impl<'a> Source<'a> {
             source.objects.insert(object.meta.object.clone(), object);
         }
         source.compiled = Compilation::of(source.objects.values().cloned());
-        for finding in source.compiled.findings.iter().filter(|it| it.code == codes::CERTIFICATE_NOT_FOUND.id) {
-            // Its hosts would be converted without TLS.
+        // Its hosts would be converted without TLS, or without headers.
+        let of_missing_objects = [codes::CERTIFICATE_NOT_FOUND.id, codes::HEADERS_UNUSABLE.id];
+        for finding in source.compiled.findings.iter().filter(|it| of_missing_objects.contains(&it.code)) {
             source.blocked.extend(finding.object.clone().map(|ingress| (ingress, Obstacle(finding.message.clone()))));
         }
         Ok(source)

@@ -160,6 +160,29 @@ fn request_buffering_is_kept_for_the_class_and_for_one_ingress() {
 }
 
 #[test]
+fn a_secret_with_a_map_of_users_need_not_be_read() {
+    let basic = [("auth-type", "basic"), ("auth-secret", "users"), ("auth-secret-type", "auth-map")];
+    let place = Place::with([ingress("shop/a", &basic)]);
+    assert!(!place.meshctl("migrate ingress-nginx -f all.json").stdout.contains("MG0409"));
+    assert_ne!(host(&place.conversion("-f all.json"), "shop-a.example")["verdict"], "stays");
+}
+
+#[test]
+fn a_host_stays_without_the_config_map_of_its_headers() {
+    let report = Place::with([ingress("shop/a", &[("custom-headers", "shop/headers")])]).conversion("-f all.json");
+    assert!(reason(&report, "shop-a.example").contains("shop/headers does not exist"));
+}
+
+#[test]
+fn a_path_that_loses_the_session_of_another_ingress_differs() {
+    for (sticky, other, verdict) in [("/", "/api", "differs"), ("/app", "/api", "converted")] {
+        let sticky = on("a.example", sticky, ingress("shop/a", &[("affinity", "cookie")]));
+        let report = Place::with([sticky, on("a.example", other, ingress("shop/b", &[]))]).conversion("-f all.json");
+        assert_eq!(host(&report, "a.example")["verdict"], verdict, "{report:#}");
+    }
+}
+
+#[test]
 fn a_document_that_was_left_out_keeps_the_hosts_that_it_may_restrict() {
     let guarded = ingress("shop/a", &[("allowlist-source-range", "10.0.0.0/8")]);
     let report = Place::with([ingress("shop/a", &[]), guarded, ingress("shop/b", &[])]).conversion("-f all.json");

@@ -66,6 +66,23 @@ fn settings(data: &BTreeMap<String, String>, check: Checker) -> ControllerSettin
     responses::read(&mut reader, &mut settings);
     defaults::global_auth(data, &mut reader, &mut settings);
     defaults::read(&mut reader, &mut settings);
+    // The compiler reads these two from the map's data.
+    reader.raw("no-tls-redirect-locations");
+    reader.parsed("proxy-request-buffering", "on or off", |text| ["on", "off"].contains(&text).then_some(()));
     (settings.unenforced, settings.findings) = reader.finish();
     settings
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_key_that_is_applied_is_reported_as_unknown() {
+        for key in [keys::APPLIED, keys::DEFAULTS, keys::GLOBAL_AUTH].into_iter().flat_map(str::split_whitespace) {
+            let data = BTreeMap::from([(key.to_owned(), "off".to_owned())]);
+            let findings = settings(&data, Checker::new("")).findings;
+            assert!(!findings.iter().any(|it| it.message.contains("no such key")), "{key}");
+        }
+    }
 }

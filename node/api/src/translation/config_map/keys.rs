@@ -30,7 +30,7 @@ pub(super) const GLOBAL_AUTH: &str = "global-auth-always-set-cookie global-auth-
     global-auth-signin-redirect-param global-auth-snippet global-auth-url no-auth-locations";
 
 /// The other keys that are read.
-const APPLIED: &str = "add-headers allow-backend-server-header allow-cross-namespace-resources \
+pub(super) const APPLIED: &str = "add-headers allow-backend-server-header allow-cross-namespace-resources \
     allow-snippet-annotations annotations-risk-level \
     brotli-level brotli-min-length brotli-types client-header-timeout compute-full-forwarded-for disable-access-log \
     disable-http-access-log enable-brotli enable-real-ip enable-underscores-in-headers forwarded-for-header \

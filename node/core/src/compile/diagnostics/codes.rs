@@ -342,8 +342,8 @@ codes! {
     /// A TLS entry of an Ingress names no Secret, and neither a default certificate nor another entry serves all of its
     /// hosts. Set `secretName`, or `spec.ingress.defaultCertificate` in the GatewayParameters of the class.
     pub TLS_WITHOUT_SECRET = "MG0404", Warning;
-    /// The `backend-protocol` annotation of an Ingress is overridden by the Service port's `appProtocol`. Make them
-    /// agree.
+    /// The Service port's `appProtocol` overrides the `backend-protocol` annotation of an Ingress, or the HTTP/1.1 that
+    /// ingress-nginx speaks without it. Make them agree.
     pub BACKEND_PROTOCOL = "MG0405", Error;
     /// A path is matched differently than in ingress-nginx, which treats every path of a host as a regular expression
     /// if one Ingress enables them. For a path that is a regular expression, set `use-regex` on its own Ingress and use
@@ -356,16 +356,17 @@ codes! {
     /// it the namespace, class, host, path and `pathType` of the main Ingress, and keep one canary for each path.
     pub CANARY_UNUSED = "MG0408", Warning;
     /// The Secret in an Ingress's `auth-secret` annotation is missing or unusable, so its requests get 500. Create it
-    /// with an htpasswd file under the key `auth`. A Secret in another namespace needs a ReferenceGrant.
+    /// with an htpasswd file under the key `auth`, or for `auth-map` with one key for each user. A Secret in another
+    /// namespace needs a ReferenceGrant or `allow-cross-namespace-resources`.
     pub PASSWORDS_NOT_FOUND = "MG0409", Error;
     /// A line of an htpasswd file is damaged, repeats a user, or has an unsupported hash or a bcrypt cost above 14. Set
     /// the password again with `htpasswd -B`.
     pub PASSWORD_UNKNOWN = "MG0410", Warning;
     /// A `server-alias` is a host in the rules of another Ingress, which keeps it. Remove the alias.
     pub ALIAS_TAKEN = "MG0411", Warning;
-    /// Ingresses declare different upstream TLS settings for one Service port. One that verifies certificates wins,
-    /// otherwise the oldest. A client certificate is presented only if all name it. Give all of them the same
-    /// `backend-protocol` and `proxy-ssl-*` annotations.
+    /// Ingresses declare different upstream TLS settings for one Service port, or a BackendTLSPolicy selects TLS where
+    /// ingress-nginx would use none. Settings that verify certificates win, otherwise the oldest. A client certificate is
+    /// presented only if all name it. Give all Ingresses the same `backend-protocol` and `proxy-ssl-*` annotations.
     pub BACKEND_TLS_DIFFERS = "MG0412", Warning;
     /// Another Ingress restricts a whole host. That never applies to Ingresses in other namespaces, so repeat the
     /// restriction there. If it cannot be enforced, the Ingresses in its own namespace respond with 500 on that host.
@@ -377,13 +378,15 @@ codes! {
     /// each namespace: that of the oldest Ingress. Put the directives for the host into that one.
     pub SERVER_SNIPPET_UNUSED = "MG0420", Warning;
     /// The ConfigMap in an Ingress's `custom-headers` annotation is missing or has invalid headers. The Ingress is
-    /// served without them. A ConfigMap in another namespace needs a ReferenceGrant.
+    /// served without them. A ConfigMap in another namespace needs a ReferenceGrant or
+    /// `allow-cross-namespace-resources`.
     pub HEADERS_UNUSABLE = "MG0421", Error;
     /// The snippets and headers of an Ingress, repeated for each of its paths and hosts, are too large, so its requests
     /// get 500. Split the Ingress.
     pub RULES_TOO_LARGE = "MG0422", Error;
     /// The ConfigMap in an Ingress's `auth-proxy-set-headers` annotation is missing or has an invalid header, so its
-    /// requests get 500. Create or correct it. A ConfigMap in another namespace needs a ReferenceGrant.
+    /// requests get 500. Create or correct it. A ConfigMap in another namespace needs a ReferenceGrant or
+    /// `allow-cross-namespace-resources`.
     pub AUTH_HEADERS = "MG0430", Error;
     /// The address in `auth-url` is one that peers may not connect to, so requests get 500. Name the Service behind
     /// it, or allow the address under `spec.externalBackends` in the class's GatewayParameters.
