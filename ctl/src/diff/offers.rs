@@ -214,7 +214,7 @@ fn add_policies(config: &Config, served: &ServedMatch<'_>, offer: &mut Offer) {
 
 fn add_filters(served: &ServedMatch<'_>, offer: &mut Offer) {
     for filter in &served.rule.action.filters {
-        offer.redirects_unless_tls |= matches!(filter, Filter::Redirect(redirect) if redirect.unless_tls);
+        offer.redirects_unless_tls |= filter.is_https_redirect();
         if let Filter::Rules(rules) = filter {
             add_statements(&rules.host, offer);
             add_statements(&rules.path, offer);

@@ -268,7 +268,7 @@ impl<'c> Tracer<'c> {
 /// The smallest limit that a request's declared length was checked against. A reply may precede some of the rule's.
 fn checked_body_limit(trace: &Trace<'_>) -> Option<u64> {
     let applied = trace.branches.iter().flat_map(|branch| &branch.applied);
-    applied.filter_map(|filter| if let Filter::BodySize(limit) = filter { Some(*limit) } else { None }).min()
+    applied.filter_map(|filter| filter.body_limit()).min()
 }
 
 fn destination(branch: &Branch<'_>) -> String {

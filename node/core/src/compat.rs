@@ -63,10 +63,7 @@ pub(crate) mod filter {
 
     /// The maximum size of a request body in bytes, if there is a limit.
     pub fn body_size(filters: &[Filter]) -> Option<u64> {
-        filters.iter().find_map(|filter| match filter {
-            Filter::BodySize(most) => Some(*most),
-            _ => None,
-        })
+        filters.iter().find_map(Filter::body_limit)
     }
 
     /// The redirect that applies to a request, if any. `tls` tells whether the client used TLS.

@@ -3,6 +3,7 @@
 //! The defaults depend on the class alone. A later run, which no longer sees the Ingresses that have moved, must not
 //! change what their routes rely on.
 
+use meshgate_core::intent::HttpsRedirect::{Always, Never, WithTls};
 use meshgate_core::object::{ControllerSettings, ObjectKind, ObjectRef, Spec};
 use meshgate_core::snapshot::{Filter, HostPattern, Inherited, Timeouts};
 use serde_json::{Value, json};
@@ -102,14 +103,10 @@ impl Defaults {
         let unset = ControllerSettings::default();
         let settings = controller_settings(source, class).unwrap_or(&unset);
         let is_free = |field: &str| existing.pointer(field).is_none();
-        let body_size = settings.defaults.filters.iter().find_map(|filter| match filter {
-            Filter::BodySize(bytes) => Some(*bytes),
-            _ => None,
-        });
         Defaults {
             redirects: is_free("/https/redirect").then_some(!settings.no_ssl_redirect),
             redirect_status: settings.redirect_status.filter(|_| is_free("/https/redirectStatusCode")),
-            body_size,
+            body_size: settings.defaults.filters.iter().find_map(Filter::body_limit),
             timeouts: Timeouts {
                 idle: settings.defaults.timeouts.idle.filter(|_| is_free("/timeouts/idle")),
                 send: settings.defaults.timeouts.send.filter(|_| is_free("/timeouts/send")),
@@ -121,7 +118,7 @@ impl Defaults {
 
     /// Adds the defaults to the policy of the Gateway.
     pub fn add_to(&self, spec: &mut PolicySpec) {
-        let redirect = self.redirects.map(|redirects| if redirects { "WithListener" } else { "Never" });
+        let redirect = self.redirects.map(|redirects| if redirects { WithTls } else { Never }.name());
         policy::set(spec, ["https", "redirect"], json!(redirect));
         let status = self.redirect_status.filter(|status| *status != REDIRECT_STATUS);
         policy::set(spec, ["https", "redirectStatusCode"], json!(status));
@@ -170,10 +167,14 @@ impl Defaults {
         let is_left_to_gateway = self.redirects == Some(true) && !existing.sets("/https/redirect");
         let Some(status) = entry.to_https else {
             let is_redirected = is_left_to_gateway && class.may_have_https(host) && !entry.path.is_challenge();
-            return policy::set(spec, ["https", "redirect"], json!(is_redirected.then_some("Never")));
+            return policy::set(spec, ["https", "redirect"], json!(is_redirected.then_some(Never.name())));
         };
         let has_listener = matches!(host, HostPattern::Exact(_)) && !class.tls_hosts(host).is_empty();
-        policy::set(spec, ["https", "redirect"], json!((!is_left_to_gateway || !has_listener).then_some("Always")));
+        policy::set(
+            spec,
+            ["https", "redirect"],
+            json!((!is_left_to_gateway || !has_listener).then_some(Always.name())),
+        );
         let is_default =
             status == self.redirect_status.unwrap_or(REDIRECT_STATUS) && !existing.sets("/https/redirectStatusCode");
         policy::set(spec, ["https", "redirectStatusCode"], json!((!is_default).then_some(status)));

@@ -163,15 +163,13 @@ impl<'a> Class<'a> {
         else {
             return Vec::new().into_iter();
         };
-        let suffixes = name.match_indices('.').map(|(dot, _)| HostPattern::WildcardOneLabel(name[dot + 1..].into()));
-        Vec::from_iter(suffixes.chain([HostPattern::Any]).filter_map(|wider| self.hosts.get(&wider))).into_iter()
+        Vec::from_iter(wider_patterns(name).filter_map(|wider| self.hosts.get(&wider))).into_iter()
     }
 
     /// Whether the HTTPS listener of some TLS host may get requests for a host. The `*` of a listener is any number of labels.
     pub fn may_have_https(&self, host: &HostPattern) -> bool {
         if let HostPattern::Exact(name) = host {
-            let parents = name.match_indices('.').map(|(dot, _)| HostPattern::WildcardOneLabel(name[dot + 1..].into()));
-            return parents.chain([host.clone(), HostPattern::Any]).any(|it| self.certificates.contains_key(&it));
+            return wider_patterns(name).chain([host.clone()]).any(|it| self.certificates.contains_key(&it));
         }
         !self.certificates.is_empty()
     }
@@ -192,4 +190,10 @@ impl<'a> Class<'a> {
         }
         found
     }
+}
+
+/// The wildcard of each parent domain of a name, and then the pattern for all hosts.
+fn wider_patterns(name: &str) -> impl Iterator<Item = HostPattern> {
+    let parents = name.match_indices('.').map(|(dot, _)| HostPattern::WildcardOneLabel(name[dot + 1..].into()));
+    parents.chain([HostPattern::Any])
 }

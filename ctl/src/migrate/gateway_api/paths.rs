@@ -1,5 +1,6 @@
 //! Turns the paths and rewrites of an Ingress into those of an HTTPRoute.
 
+use meshgate_core::admission::CHALLENGES;
 use meshgate_core::sanitize::path::pattern;
 use meshgate_core::snapshot::PathMatch;
 use serde_json::{Value, json};
@@ -116,7 +117,7 @@ impl Path {
 
     /// Whether it only matches HTTP-01 challenges, which no policy redirects to HTTPS.
     pub fn is_challenge(&self) -> bool {
-        matches!(self, Path::Exact(path) | Path::Prefix(path) if path.starts_with("/.well-known/acme-challenge/"))
+        matches!(self, Path::Exact(path) | Path::Prefix(path) if path.starts_with(CHALLENGES))
     }
 
     /// Whether some path may match both.

@@ -338,6 +338,15 @@ fn other_pods_behind_the_same_service_are_a_change_of_the_backend() {
 }
 
 #[test]
+fn another_response_of_a_rate_limit_is_a_change() {
+    let with =
+        |more: &str| two_routes(["p", "p"], &policy("p", &format!("rateLimits: [{{requests: 1, per: 1s}}], {more}")));
+    for response in ["rateLimitResponse: {statusCode: 503}", "rateLimitResponse: {headers: false}"] {
+        assert_eq!(first_change(&with(""), &with(response)), ["setting", "rate limit response"]);
+    }
+}
+
+#[test]
 fn each_change_that_a_policy_makes_to_messages_is_noticed() {
     let with = |spec: &str| two_routes(["p", "p"], &policy("p", spec));
     let cases = [

@@ -47,7 +47,7 @@ pub(crate) const MAX_STATUS: u16 = 599;
 /// For `requests` and `burst`.
 pub(crate) const REQUESTS: RangeInclusive<u32> = 1..=1_000_000_000;
 pub(crate) const DIRECT_STATUS: RangeInclusive<u32> = 200..=599;
-pub(crate) const ERROR_STATUS: RangeInclusive<u32> = 400..=599;
+pub(crate) const ERROR_STATUS: RangeInclusive<u32> = MIN_ERROR_STATUS as u32..=MAX_STATUS as u32;
 pub(crate) const HEALTH_THRESHOLD: RangeInclusive<u32> = 1..=100;
 pub(crate) const EJECTION_FAILURES: RangeInclusive<u32> = 0..=1000;
 pub(crate) const PERCENT: RangeInclusive<u32> = 0..=100;

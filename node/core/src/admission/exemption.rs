@@ -12,7 +12,7 @@ use crate::snapshot::{
 use crate::table::{Matched, Table};
 
 /// Where HTTP-01 challenges are fetched (RFC 8555 8.3).
-pub(crate) const CHALLENGES: &str = "/.well-known/acme-challenge/";
+pub const CHALLENGES: &str = "/.well-known/acme-challenge/";
 
 /// What exemptions read of a request, apart from its path.
 #[derive(Clone, Copy)]

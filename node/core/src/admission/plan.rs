@@ -255,7 +255,7 @@ impl Inputs<'_> {
         // No later filter replies to a client whose certificate is rejected. But it can present none without TLS.
         if let Some(certificate) = self.filters.iter().position(|filter| filter.client_certificate().is_some()) {
             for (index, filter) in self.filters.iter().enumerate() {
-                if matches!(filter, Filter::Redirect(redirect) if redirect.unless_tls) {
+                if filter.is_https_redirect() {
                     steps.push(Owner::Rule, Check::RedirectWithoutTls(index));
                 }
             }

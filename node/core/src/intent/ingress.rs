@@ -142,6 +142,17 @@ pub enum HttpsRedirect {
     Never,
 }
 
+impl HttpsRedirect {
+    /// Its value in a RoutePolicy's `https.redirect`.
+    pub const fn name(self) -> &'static str {
+        match self {
+            HttpsRedirect::WithTls => "WithListener",
+            HttpsRedirect::Always => "Always",
+            HttpsRedirect::Never => "Never",
+        }
+    }
+}
+
 /// One path of an Ingress.
 #[derive(Clone, Debug, PartialEq)]
 pub struct IngressPath {

@@ -97,6 +97,16 @@ impl Filter {
         }
     }
 
+    /// Its limit on the size of request bodies, in bytes.
+    pub fn body_limit(&self) -> Option<u64> {
+        if let Filter::BodySize(bytes) = self { Some(*bytes) } else { None }
+    }
+
+    /// Whether it redirects only the requests without TLS.
+    pub fn is_https_redirect(&self) -> bool {
+        matches!(self, Filter::Redirect(to) if to.unless_tls)
+    }
+
     /// Whether the filter asks who the client is, by a credential in the request.
     pub(crate) fn authenticates(&self) -> bool {
         matches!(

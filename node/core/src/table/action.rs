@@ -10,7 +10,7 @@ use smallvec::SmallVec;
 
 use super::applied::{AppliedPolicies, AppliedPolicy, Source};
 use super::ingress_rule::IngressRule;
-use super::policy_filters::{Covered, is_https_redirect};
+use super::policy_filters::Covered;
 use super::settings::MergedSettings;
 use crate::admission::{GatewayPlan, Options, Plan};
 use crate::credential::Reserved;
@@ -114,7 +114,7 @@ impl Action {
     pub(crate) fn redirects_only_tls_hosts(&self) -> bool {
         let own = self.declared.as_ref().and_then(|declared| declared.filters.as_deref());
         self.settings().is_some_and(|it| it.https_redirect == Some(HttpsRedirect::WithTls))
-            && own.is_some_and(|own| !own.iter().any(is_https_redirect))
+            && own.is_some_and(|own| !own.iter().any(Filter::is_https_redirect))
     }
 
     /// Whether a policy lets headers with `_` in their name through.
@@ -244,9 +244,7 @@ impl Action {
 
     /// The smallest limit on request bodies of the rule and its policies.
     pub fn body_limit(&self) -> Option<u64> {
-        self.all_filters()
-            .filter_map(|filter| if let Filter::BodySize(limit) = filter { Some(*limit) } else { None })
-            .min()
+        self.all_filters().filter_map(Filter::body_limit).min()
     }
 
     /// The filters of the rule's policies, and then its own.

@@ -101,10 +101,7 @@ impl Sources {
         self.policies.iter().filter(|_| !self.opaque).map(|Source { applied, details, .. }| SettingsLayer {
             policy: &applied.key,
             settings: &details.settings,
-            body_limit: applied.policy.filters.iter().find_map(|filter| match filter {
-                Filter::BodySize(bytes) => Some(*bytes),
-                _ => None,
-            }),
+            body_limit: applied.policy.filters.iter().find_map(Filter::body_limit),
             has_exemptions: !details.access.exemptions.is_empty(),
         })
     }

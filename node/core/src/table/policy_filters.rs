@@ -103,7 +103,8 @@ impl PolicyFilters {
     fn with_defaults(&self, own: &[Filter], rule: Covered) -> Vec<Filter> {
         let is_routed = rule.route != Kind::Gateway;
         let is_redirected = (is_routed || self.redirects_unrouted || rule.authenticates) && !rule.is_challenge;
-        let redirect = self.https_redirect.iter().filter(|_| is_redirected && !own.iter().any(is_https_redirect));
+        let redirect =
+            self.https_redirect.iter().filter(|_| is_redirected && !own.iter().any(Filter::is_https_redirect));
         let has_body_size = own.iter().any(|filter| matches!(filter, Filter::BodySize(_)));
         let body_size = self.body_size.iter().filter(|_| is_routed && !has_body_size);
         let is_overridden =
@@ -116,11 +117,6 @@ impl PolicyFilters {
 pub(super) fn is_challenge(path: &PathMatch) -> bool {
     matches!(path, PathMatch::Exact(text) | PathMatch::Prefix(text) | PathMatch::TextPrefix(text)
         if text.starts_with(CHALLENGES))
-}
-
-/// Whether a filter redirects only the requests without TLS.
-pub(super) fn is_https_redirect(filter: &Filter) -> bool {
-    matches!(filter, Filter::Redirect(to) if to.unless_tls)
 }
 
 fn https_redirect(merged: &MergedSettings) -> Option<Filter> {

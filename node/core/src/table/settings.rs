@@ -258,12 +258,7 @@ fn cors_handling(is_nginx: bool) -> String {
 }
 
 fn https_redirect(when: HttpsRedirect) -> String {
-    let name = match when {
-        HttpsRedirect::Always => "Always",
-        HttpsRedirect::WithTls => "WithListener",
-        HttpsRedirect::Never => "Never",
-    };
-    name.to_owned()
+    when.name().to_owned()
 }
 
 fn protocol(protocol: AppProtocol) -> String {

@@ -10,7 +10,11 @@ pub(crate) const MAX_REPLACED_TEXT: usize = 4096;
 /// Each with whether it is that of ingress-nginx.
 pub(crate) const CORS_HANDLING: [(&str, bool); 2] = [("Standard", false), ("IngressNginx", true)];
 pub(crate) const HTTPS_REDIRECTS: [(&str, HttpsRedirect); 3] =
-    [("Always", HttpsRedirect::Always), ("WithListener", HttpsRedirect::WithTls), ("Never", HttpsRedirect::Never)];
+    [named(HttpsRedirect::Always), named(HttpsRedirect::WithTls), named(HttpsRedirect::Never)];
+
+const fn named(when: HttpsRedirect) -> (&'static str, HttpsRedirect) {
+    (when.name(), when)
+}
 
 crd_structs! {
     struct Https {

@@ -70,8 +70,11 @@ pub(super) fn finish(
 
 /// Returns the hosts whose plain requests are redirected to HTTPS.
 fn redirected(rules: &[Rule]) -> BTreeSet<&HostPattern> {
-    let to_https = |filter: &Filter| matches!(filter, Filter::Redirect(redirect) if redirect.unless_tls);
-    rules.iter().filter(|rule| rule.filters.iter().any(to_https)).filter_map(|rule| rule.host.as_ref()).collect()
+    rules
+        .iter()
+        .filter(|rule| rule.filters.iter().any(Filter::is_https_redirect))
+        .filter_map(|rule| rule.host.as_ref())
+        .collect()
 }
 
 fn has_root(ingress: &Ingress, at: &HostPattern) -> bool {

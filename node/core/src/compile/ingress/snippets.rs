@@ -54,7 +54,7 @@ pub(crate) fn attach(
         if rule.filters.iter().any(|it| matches!(it, Filter::Redirect(to) if !to.unless_tls))
             && !rule.backends.is_empty()
         {
-            rule.filters.retain(|it| !matches!(it, Filter::Redirect(to) if to.unless_tls));
+            rule.filters.retain(|it| !it.is_https_redirect());
         }
         let own = rule.host.as_ref().and_then(|host| hosts.get(host)).map_or(&[][..], |host| host.statements);
         let mut made = RequestRules { host: [own, of_class].concat(), ..RequestRules::default() };
