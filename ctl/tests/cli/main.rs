@@ -17,6 +17,7 @@ mod inspect;
 mod migrate;
 mod not_in_effect;
 mod objects;
+mod redirects;
 mod terminal;
 mod verbs;
 mod waiting;

@@ -8,6 +8,7 @@ mod egress;
 mod exempt_requests;
 mod explain;
 mod forecast;
+mod https_redirects;
 mod ineffective_policies;
 mod inventory;
 mod lines;

@@ -85,6 +85,7 @@ impl Table {
         let placements = self.placements();
         found.extend(self.ineffective_policies(&placements));
         found.extend(super::standbys::unknown_standbys(&placements));
+        found.extend(self.redirects_without_route(&placements));
         let mut by_port: BTreeMap<Port<'_>, Approaches<'_, '_>> = BTreeMap::new();
         let placements = Vec::from_iter(
             placements.iter().filter(|it| !it.action().broken && !it.candidate.rule.route.kind.is_layer4()),
