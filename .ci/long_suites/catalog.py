@@ -40,7 +40,7 @@ COMPATIBILITY = [
           [CHAOS_AMBIENT + " --old-bin {0.2.0}/meshgate new-restrictions helpers-first peers-first"], NAMESPACES),
     Suite("upgrade-0.3.0", "An upgrade from 0.3.0 under load, and back", 10,
           ["conformance/upgrade --release {release} --released {0.3.0} --released-version 0.3.0 released"], cluster=EMPTY),
-    Suite("rollback-0.3.0", "Helm rollbacks to 0.3.0 with a standby and a sleeping workload", 10,
+    Suite("rollback-0.3.0", "Helm rollbacks to 0.3.0 with a newer restriction, a standby and a sleeping workload", 15,
           ["conformance/rollback-sleep --bin {bin} --released {0.3.0}"], ("helm", "jq"), cluster(2)),
     Suite("upgrade-0.2.0", "Helm upgrades from 0.2.0, and rollbacks that must open no route", 45,
           ["conformance/rollback --release {release} --released {0.2.0}"], ("helm",), EMPTY),

@@ -1919,6 +1919,9 @@ spec:
           status:
             type: object
             properties:
+              fieldsIntact:
+                description: Set beside the condition NeedsCurrentCRD. An older CRD drops it, together with the newer restrictions.
+                type: boolean
               ancestors:
                 description: The state of the policy for each of its targets.
                 type: array

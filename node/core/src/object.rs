@@ -15,6 +15,7 @@ mod kind;
 mod labels;
 mod mesh;
 mod name;
+mod newer_fields;
 mod parameters;
 mod policy;
 mod policy_links;
@@ -32,6 +33,7 @@ pub use ingress::Ingress;
 pub use kind::ObjectKind;
 pub use labels::ObjectLabels;
 pub use name::{Meta, ObjectRef};
+pub use newer_fields::NewerFields;
 pub use parameters::{GatewayParameters, IngressParameters};
 pub use policy::{
     AuthorizationPolicy, BasicAuthPolicy, ClientId, EgressPolicy, OidcPolicy, RoutePolicy, TargetSelector,

@@ -15,7 +15,7 @@ use super::check::Checker;
 use super::gateway::selector;
 use super::mesh_annotations::{is_audited, unless_audited};
 use super::network_policy::reject_unknown_fields;
-use super::{code, decode};
+use super::{code, decode, newer_fields};
 use crate::types::GATEWAY_GROUP;
 use crate::types::authorization::{self as types, Action, MAX_RULES, MAX_TARGETS, Target, TargetKind};
 
@@ -23,8 +23,8 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     let audit = is_audited(&value, check);
     let may_deny = may_deny(&value);
     let intended = IntendedTargets::of(&value);
-    let has_lost_fields = refuse_lost_fields(&value, check);
-    let needs_current_crd = has_lost_fields || has_newer_fields(&value);
+    let what = "conditions on hosts or client addresses";
+    let newer_fields = newer_fields::check(&value, has_newer_fields(&value), "spec.rules", what, check);
     let mut target = AuthorizationTarget::Pods(LabelSelector::default());
     let mut rules = AuthorizationRules::default();
     if let Some(mut object) = decode::<types::AuthorizationPolicy>(value, check) {
@@ -61,9 +61,8 @@ pub(super) fn policy(value: Value, check: &mut Checker) -> AuthorizationPolicy {
     let mut object = AuthorizationPolicy::new(resource::AuthorizationPolicy::new(target, rules));
     object.policy.audit = audit;
     object.broken = broken;
-    object.needs_current_crd = needs_current_crd;
-    object.has_lost_fields = has_lost_fields;
-    object.policy.needs.extend(needs_current_crd.then_some(feature::EDGE_CONDITIONS));
+    object.newer_fields = newer_fields;
+    object.policy.needs.extend(newer_fields.are_used().then_some(feature::EDGE_CONDITIONS));
     object.misleading = check.advice();
     object
 }
@@ -78,18 +77,6 @@ fn has_newer_fields(value: &Value) -> bool {
     ];
     let mut rules = value["spec"]["rules"].as_array().into_iter().flatten();
     rules.any(|rule| FIELDS.iter().any(|field| rule.pointer(field).is_some()))
-}
-
-/// Refuses a policy whose fields an older CRD has dropped, which its reader notes in the status: see
-/// [`AuthorizationPolicy::NEEDS_CURRENT_CRD`]. Returns whether it has refused the policy.
-fn refuse_lost_fields(value: &Value, check: &mut Checker) -> bool {
-    let are_lost = value["status"][AuthorizationPolicy::NEEDS_CURRENT_CRD] == true && !has_newer_fields(value);
-    if are_lost {
-        let message = "has lost its conditions on hosts or client addresses under an older CRD; install the current \
-                       CRD and apply those conditions again, or replace the policy with a new one";
-        check.refuse(code::REQUIRED, "spec.rules", message);
-    }
-    are_lost
 }
 
 /// Whether a requirement is invalid in such a way that no pod meets it.

@@ -35,6 +35,7 @@ mod mirror;
 mod moved_hosts;
 mod network;
 mod network_policy;
+mod newer_fields;
 mod parameters;
 mod pattern;
 mod pem;

@@ -18,14 +18,14 @@ mod session_cookie;
 mod targets;
 
 use meshgate_core::intent::HttpsRedirect;
-use meshgate_core::object::RoutePolicy;
+use meshgate_core::object::{NewerFields, RoutePolicy};
 use meshgate_core::snapshot::{Filter, RetrySettings, Timeouts, feature};
 use serde_json::Value;
 
 use super::check::Checker;
 use super::duration::timeout;
 use super::probe::{self, Failure, UnknownField};
-use super::{code, route, spelling};
+use super::{code, newer_fields, route, spelling};
 use crate::types::route_policy::{self as types, RoutePolicySpec};
 use crate::types::{HttpTimeouts, RetryPolicy};
 
@@ -91,11 +91,24 @@ pub(super) fn policy(value: &Value, check: &mut Checker) -> RoutePolicy {
             RoutePolicy::default()
         }
     };
-    if !check.refused {
+    let what = "https.redirect, defaultMaxBodySize or maxConcurrentRequests";
+    let newer_fields = newer_fields::check(value, has_newer_fields(&value["spec"]), "spec", what, check);
+    if check.refused {
+        let is_harmless = unknown.is_empty() && newer_fields != NewerFields::Lost && has_only_settings(&value["spec"]);
+        policy = invalid(value, is_harmless, check);
+    } else {
         policy.misleading = check.advice();
-        return policy;
     }
-    invalid(value, unknown.is_empty() && has_only_settings(&value["spec"]), check)
+    policy.newer_fields = newer_fields;
+    policy
+}
+
+/// Whether a `spec` restricts by a field that the CRD of 0.3.0 drops.
+fn has_newer_fields(spec: &Value) -> bool {
+    let (redirect, size) = (&spec["https"]["redirect"], &spec["defaultMaxBodySize"]);
+    !spec["maxConcurrentRequests"].is_null()
+        || !redirect.is_null() && redirect != HttpsRedirect::Never.name()
+        || !size.is_null() && *size != 0 && size != "0"
 }
 
 /// A policy with the errors that `check` has. Unless it is harmless, it is broken and no longer rejected.

@@ -13,6 +13,7 @@ mod inference_pools;
 mod ingress_nginx;
 mod ingress_requests;
 mod mesh;
+mod newer_fields;
 mod parameters;
 mod policies;
 mod route_policy;

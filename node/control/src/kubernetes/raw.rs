@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::ObjectMeta;
 use kube::Resource;
 use kube::core::{ApiResource, DynamicResourceScope, PartialObjectMeta};
-use meshgate_core::object::{AuthorizationPolicy, ObjectKind, ObjectRef};
+use meshgate_core::object::{NewerFields, ObjectKind, ObjectRef};
 use serde::{Deserialize, Deserializer};
 use serde_json::{Map, Value};
 
@@ -92,18 +92,20 @@ impl Raw {
         labels.and_then(|labels| labels.get(MANAGED_BY.0)).and_then(Value::as_str) == Some(MANAGED_BY.1)
     }
 
-    /// Whether the status has a condition of this type.
+    /// Whether the status, or that for one of a policy's ancestors, has a condition of this type.
     fn has_condition(&self, kind: &str) -> bool {
-        let mut conditions = self.value["status"]["conditions"].as_array().into_iter().flatten();
-        conditions.any(|it| it["type"] == kind)
+        let status = &self.value["status"];
+        let parts = status["ancestors"].as_array().into_iter().flatten().chain([status]);
+        parts.filter_map(|part| part["conditions"].as_array()).flatten().any(|it| it["type"] == kind)
     }
 
     /// The fields to translate, and their digest. A status update changes neither, except for a pod, for the load balancer
-    /// addresses of a Service, and for [`AuthorizationPolicy::NEEDS_CURRENT_CRD`].
+    /// addresses of a Service, and for [`NewerFields::CONDITION`].
     pub(super) fn into_translatable(mut self, resource: &ApiResource) -> (Value, [u8; 32]) {
-        let needs_current_crd = resource.kind == ObjectKind::AuthorizationPolicy.name()
-            && self.has_condition(AuthorizationPolicy::NEEDS_CURRENT_CRD)
-            && self.value["status"][AuthorizationPolicy::FIELDS_INTACT] != true;
+        let needs_current_crd =
+            [ObjectKind::AuthorizationPolicy, ObjectKind::RoutePolicy].iter().any(|kind| resource.kind == kind.name())
+                && self.has_condition(NewerFields::CONDITION)
+                && self.value["status"][NewerFields::INTACT] != true;
         if let Some(fields) = self.value.as_object_mut() {
             if resource.kind != ObjectKind::Pod.name() {
                 let status = fields.remove("status").filter(|_| resource.kind == ObjectKind::Service.name());
@@ -112,7 +114,7 @@ impl Raw {
                 }
             }
             if needs_current_crd {
-                fields.insert("status".to_owned(), serde_json::json!({AuthorizationPolicy::NEEDS_CURRENT_CRD: true}));
+                fields.insert("status".to_owned(), serde_json::json!({NewerFields::CONDITION: true}));
             }
             // List items may lack these fields.
             fields.entry("apiVersion").or_insert_with(|| resource.api_version.clone().into());

@@ -68,7 +68,7 @@ pub(crate) struct NewRestrictions {
     settings_only: BTreeSet<ObjectRef>,
     /// The objects with a restriction, a selector or a source of client addresses that 0.2.0 lacks.
     extended: BTreeSet<ObjectRef>,
-    /// The AuthorizationPolicies with a condition or a target that 0.3.0 lacks.
+    /// The policies with a restriction or a target that 0.3.0 lacks.
     with_edge_conditions: BTreeSet<ObjectRef>,
     /// The RoutePolicies with `backend.standby`.
     with_standby: BTreeSet<ObjectRef>,
@@ -140,7 +140,11 @@ fn has_standby(object: &Object) -> bool {
 }
 
 fn has_edge_conditions(object: &Object) -> bool {
-    matches!(&object.spec, Spec::AuthorizationPolicy(it) if it.policy.needs.contains(&feature::EDGE_CONDITIONS))
+    match &object.spec {
+        Spec::AuthorizationPolicy(declared) => declared.policy.needs.contains(&feature::EDGE_CONDITIONS),
+        Spec::RoutePolicy(policy) => policy.newer_fields.are_used(),
+        _ => false,
+    }
 }
 
 /// Whether a policy has more than settings.
@@ -201,6 +205,15 @@ mod tests {
             assert_eq!(put("GatewayParameters", confined), Marker::AccessRules);
             assert_eq!(put("GatewayParameters", json!({})), Marker::None);
         }
+        for (field, restricting, lifting) in [
+            ("https", json!({"redirect": "WithListener"}), json!({"redirect": "Never"})),
+            ("defaultMaxBodySize", json!("1Mi"), json!(0)),
+        ] {
+            assert_eq!(put("RoutePolicy", json!({"targetRefs": targets, field: restricting})), Marker::EdgeConditions);
+            assert_eq!(put("RoutePolicy", json!({"targetRefs": targets, field: lifting})), Marker::None);
+        }
+        assert_eq!(put("RoutePolicy", json!({"maxConcurrentRequests": 5})), Marker::EdgeConditions);
+        assert_eq!(put("RoutePolicy", json!({"targetRefs": targets, "accessLog": false})), Marker::None);
         let of_class = json!({"targetRefs": [{"kind": "IngressClass", "name": "web"}], "rules": [{}]});
         assert_eq!(put("AuthorizationPolicy", of_class), Marker::EdgeConditions);
         for (action, marker) in [("ALLOW", Marker::None), ("DENY", Marker::AccessRules)] {

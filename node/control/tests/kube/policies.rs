@@ -60,7 +60,7 @@ async fn policies_are_read_and_what_they_may_not_say_is_refused_at_once() {
     objects.send("PATCH", &format!("{path}/good/status"), status).await.unwrap();
     // This is how a policy looks after an older CRD has dropped its client addresses.
     let status = json!({"status": {"conditions": [{
-        "type": "NeedsCurrentCRD", "status": "True", "reason": "HostsOrAddresses", "message": "", "observedGeneration": 1,
+        "type": "NeedsCurrentCRD", "status": "True", "reason": "FieldsPresent", "message": "", "observedGeneration": 1,
         "lastTransitionTime": "2026-01-01T00:00:00Z",
     }]}});
     objects.send("PATCH", &format!("{path}/good/status"), status).await.unwrap();

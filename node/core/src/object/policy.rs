@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::{Meta, ObjectKind};
+use super::{Meta, NewerFields, ObjectKind};
 use crate::intent::{
     ApiKeysPolicy, BackendRef, DeclaredKeys, JwtPolicy, ObjectReference, PolicyTarget, ProviderUrl, SecretKey,
 };
@@ -21,27 +21,17 @@ pub struct AuthorizationPolicy {
     pub broken: Option<String>,
     /// Advice on values that are written like a pattern, for its status.
     pub misleading: Option<String>,
-    /// Its manifest has a condition on hosts or client addresses. See [`Self::NEEDS_CURRENT_CRD`].
-    pub needs_current_crd: bool,
-    /// An older CRD has dropped its conditions on hosts and client addresses.
-    pub has_lost_fields: bool,
+    /// Whether it has conditions on hosts or client addresses.
+    pub newer_fields: NewerFields,
 }
 
 impl AuthorizationPolicy {
-    /// The type of a status condition. If a rollback restores the CRD of 0.3.0, the API server drops the conditions on hosts
-    /// and client addresses, and an ALLOW would admit everyone. It drops [`Self::FIELDS_INTACT`] too, but keeps
-    /// this condition, and so reveals the loss.
-    pub const NEEDS_CURRENT_CRD: &str = "NeedsCurrentCRD";
-    /// The reason of [`Self::NEEDS_CURRENT_CRD`] while nothing is lost.
-    pub const HAS_FIELDS: &str = "HostsOrAddresses";
-    /// The field of the status that is written with the reason [`Self::HAS_FIELDS`].
-    pub const FIELDS_INTACT: &str = "fieldsIntact";
     /// The label of an IngressClass without parameters that names the namespace of its policies.
     pub const NAMESPACE_LABEL: &str = "meshgate.dev/policy-namespace";
 
     /// A policy that can be enforced as declared.
     pub fn new(policy: resource::AuthorizationPolicy) -> Self {
-        AuthorizationPolicy { policy, broken: None, misleading: None, needs_current_crd: false, has_lost_fields: false }
+        AuthorizationPolicy { policy, broken: None, misleading: None, newer_fields: NewerFields::Unused }
     }
 }
 
@@ -80,6 +70,8 @@ pub struct RoutePolicy {
     pub access: AccessRules,
     /// The [features](snapshot::feature) that a peer needs to enforce `access` and `settings`.
     pub needs: BTreeSet<u32>,
+    /// Whether it restricts by `https.redirect`, `defaultMaxBodySize` or `maxConcurrentRequests`.
+    pub newer_fields: NewerFields,
 }
 
 impl RoutePolicy {

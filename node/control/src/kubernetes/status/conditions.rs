@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use meshgate_core::object::AuthorizationPolicy;
+use meshgate_core::object::NewerFields;
 use serde_json::{Map, Value, json};
 
 /// The condition types that meshgate owns, on any object.
@@ -14,7 +14,7 @@ const OURS: &[&str] = &[
     "InsecureFrontendValidationMode",
     "OverlappingTLSConfig",
     "PartiallyInvalid",
-    AuthorizationPolicy::NEEDS_CURRENT_CRD,
+    NewerFields::CONDITION,
     "Programmed",
     "ResolvedRefs",
     "SupportedVersion",

@@ -4,7 +4,7 @@ use std::borrow::Cow;
 
 use meshgate_core::compile::{ParentStatus, Routability, served_listener_name};
 use meshgate_core::intent::ParentRef;
-use meshgate_core::object::{AuthorizationPolicy, ListenerStatus, ObjectKind, ObjectStatus};
+use meshgate_core::object::{ListenerStatus, NewerFields, ObjectKind, ObjectStatus};
 use serde_json::{Map, Value, json};
 
 use super::conditions::{CAPTURED, DEGRADED, DesiredCondition, HELD_BACK, Stamp, is_true, merge, put};
@@ -136,10 +136,6 @@ pub(crate) fn status_patch(
             let stamp = Stamp { now: facts.now, generation: status.generation };
             let conditions = merge(present.get("conditions"), &compiled(status, ""), stamp);
             put(&mut patch, present, "conditions", conditions);
-            // An older CRD drops this field, so its absence alone must not cause a write.
-            if !patch.is_empty() && status.conditions.iter().any(|it| it.reason == AuthorizationPolicy::HAS_FIELDS) {
-                patch.insert(AuthorizationPolicy::FIELDS_INTACT.to_owned(), true.into());
-            }
         }
         (StatusLayout::ListenerSet, Some(status)) => {
             put(&mut patch, present, "conditions", object_conditions(status, present, facts));
@@ -171,6 +167,10 @@ pub(crate) fn status_patch(
             | StatusLayout::Ingress,
             None,
         ) => {}
+    }
+    // An older CRD drops this field, so its absence alone must not cause a write.
+    if !patch.is_empty() && status.is_some_and(|it| it.conditions.iter().any(|it| it.reason == NewerFields::PRESENT)) {
+        patch.insert(NewerFields::INTACT.to_owned(), true.into());
     }
     (!patch.is_empty()).then_some(Value::Object(patch))
 }

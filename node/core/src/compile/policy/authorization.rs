@@ -79,12 +79,7 @@ pub(crate) fn evaluate(objects: &Objects, object: &Object, coverage: Coverage) -
             findings.push(codes::DENY_SOURCE_NOT_FOUND.at(&meta.object, field.as_str(), message));
         }
     }
-    let message =
-        "remove the conditions on hosts and client addresses before a rollback to 0.3.0, whose CRD drops them";
-    let reason = if declared.has_lost_fields { "FieldsLost" } else { AuthorizationPolicy::HAS_FIELDS };
-    let needs_crd = declared
-        .needs_current_crd
-        .then(|| condition_true_with("", AuthorizationPolicy::NEEDS_CURRENT_CRD, reason, message));
+    let needs_crd = declared.newer_fields.condition("", "the conditions on hosts and client addresses");
     Some((status(meta, Some(key), [accepted].into_iter().chain(needs_crd).collect()), findings))
 }
 

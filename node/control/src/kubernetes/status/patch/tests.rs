@@ -306,7 +306,7 @@ fn only_a_policy_that_has_its_newer_fields_is_marked_as_intact() {
     let kind = ObjectKind::AuthorizationPolicy;
     let policy = |reason| status(kind, vec![said("", "NeedsCurrentCRD", true, reason)]);
     assert_eq!(after(&policy("FieldsLost"), &Value::Null, facts(&LIVE))["fieldsIntact"], Value::Null);
-    let intact = policy("HostsOrAddresses");
+    let intact = policy("FieldsPresent");
     let written = after(&intact, &Value::Null, facts(&LIVE));
     assert_eq!(written["fieldsIntact"], true);
     let under_older_crd = json!({"conditions": written["conditions"]});

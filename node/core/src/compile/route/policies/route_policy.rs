@@ -17,6 +17,8 @@ use crate::snapshot::{self, ErrorPage, ExternalAccess, ExternalAuth, Filter, Pag
 /// The reason in the status of a route whose policy cannot be enforced.
 pub(super) const NOT_ENFORCEABLE: &str = "PolicyNotEnforceable";
 
+const NEWER_FIELDS: &str = "https.redirect, defaultMaxBodySize and maxConcurrentRequests";
+
 /// Resolves the references of one policy.
 pub(super) struct Resolver<'a> {
     pub(super) inputs: Inputs<'a>,
@@ -139,8 +141,10 @@ pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &object::RoutePol
     });
     output.report(meta, ancestors);
     if let Some(status) = &mut output.status {
-        status.conditions =
-            status.conditions.drain(..).map(|it| with_advice(it, policy.misleading.as_deref())).collect();
+        let advised = status.conditions.drain(..).map(|it| with_advice(it, policy.misleading.as_deref()));
+        let needs_crd = status.parents.iter().filter_map(|it| policy.newer_fields.condition(&it.scope, NEWER_FIELDS));
+        status.conditions = advised.chain(needs_crd).collect();
+        status.conditions.sort_by(|a, b| (&a.scope, a.kind).cmp(&(&b.scope, b.kind)));
     }
     output
 }
@@ -179,6 +183,11 @@ fn ancestors(
     if ancestors.is_empty() && policy.selectors.is_empty() {
         let message = "the policy has no target, and nothing that meshgate serves names it, so it has no effect";
         output.findings.push(codes::ROUTE_POLICY_UNUSED.at(&meta.object, "spec.targetRefs", message));
+    }
+    if ancestors.is_empty() && policy.newer_fields.are_used() {
+        // Only an ancestor's entry can hold the condition that reveals the loss of these fields.
+        let refusal = Some(("NotUsed", "nothing that meshgate serves uses it".to_owned()));
+        ancestors.push(Ancestor { refusal, ..Ancestor::of_object(&meta.object) });
     }
     (ancestors, servers.into_iter().map(|(_, access)| access).reduce(|all, one| all.common(&one)))
 }
