@@ -103,11 +103,7 @@ fn convert_rules(
         }
         for (index, matching) in compiled.rule.matches.iter().enumerate() {
             let entry = converter.convert(*compiled, matching).map_err(kept)?;
-            if relies_on_other_session(host, compiled.rule, &entry.path) {
-                converter
-                    .caveats
-                    .insert(format!("the sticky session of another Ingress no longer holds on the paths of {name}"));
-            }
+            converter.caveats.extend(lost_session(host, compiled.rule, &entry));
             let rank = precedence(matching, compiled.route.created, compiled.key, compiled.index, index);
             if !matches!(&matching.path, PathMatch::Exact(path) if path == UNMATCHED) {
                 if let Some(redirect) = converter.to_last_slash(*compiled, &matching.path) {
@@ -145,13 +141,15 @@ fn convert_rules(
     Ok(Converted { entries, order, caveats })
 }
 
-/// Whether a rule without a session gets the cookie of one that another rule has for its backend. Only Ingresses share those.
-fn relies_on_other_session(host: &Host<'_>, rule: &Rule, path: &Path) -> bool {
-    let Some(backend) = rule.backends.first().filter(|_| rule.session.is_none()) else { return false };
-    let (Path::Exact(start) | Path::Prefix(start) | Path::Regex { start, .. }) = path;
+/// The caveat for a rule without a session that gets the cookie of another rule's, for its backend. Only Ingresses share sessions.
+fn lost_session(host: &Host<'_>, rule: &Rule, entry: &Entry) -> Option<String> {
+    let backend = rule.backends.first().filter(|_| rule.session.is_none())?;
+    let (Path::Exact(start) | Path::Prefix(start) | Path::Regex { start, .. }) = &entry.path;
     let others = host.rules.iter().filter(|it| it.rule.backends.first().is_some_and(|it| it.target == backend.target));
     let mut cookies = others.filter_map(|it| it.rule.session.as_ref()?.cookie.as_ref());
-    cookies.any(|cookie| cookie.path == "/" || start.starts_with(&cookie.path))
+    let gets_cookie = cookies.any(|cookie| cookie.path == "/" || start.starts_with(&cookie.path));
+    gets_cookie
+        .then(|| format!("the sticky session of another Ingress no longer holds on the paths of {}", entry.ingress))
 }
 
 /// Whether a rule of another Ingress takes all requests of `loser`. In the Gateway API, the age of the routes would
