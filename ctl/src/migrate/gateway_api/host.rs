@@ -3,7 +3,7 @@
 use meshgate_core::compile::precedence::precedence;
 use meshgate_core::object::{ObjectKind, ObjectRef};
 use meshgate_core::snapshot::rules::UNMATCHED;
-use meshgate_core::snapshot::{HostPattern, PathMatch, Rule};
+use meshgate_core::snapshot::{BackendTarget, HostPattern, PathMatch, Rule, SessionCookie};
 use serde_json::json;
 
 use super::class_settings::ClassSettings;
@@ -103,7 +103,7 @@ fn convert_rules(
         }
         for (index, matching) in compiled.rule.matches.iter().enumerate() {
             let entry = converter.convert(*compiled, matching).map_err(kept)?;
-            converter.caveats.extend(lost_session(host, compiled.rule, &entry));
+            converter.caveats.extend(lost_session(class, pattern, host, compiled.rule, &entry));
             let rank = precedence(matching, compiled.route.created, compiled.key, compiled.index, index);
             if !matches!(&matching.path, PathMatch::Exact(path) if path == UNMATCHED) {
                 if let Some(redirect) = converter.to_last_slash(*compiled, &matching.path) {
@@ -141,15 +141,33 @@ fn convert_rules(
     Ok(Converted { entries, order, caveats })
 }
 
-/// The caveat for a rule without a session that gets the cookie of another rule's, for its backend. Only Ingresses share sessions.
-fn lost_session(host: &Host<'_>, rule: &Rule, entry: &Entry) -> Option<String> {
-    let backend = rule.backends.first().filter(|_| rule.session.is_none())?;
+/// The caveat for a rule without a session that gets the cookie of another rule with its backend. Only Ingresses share
+/// sessions in this way.
+fn lost_session(class: &Class<'_>, name: &HostPattern, host: &Host<'_>, rule: &Rule, entry: &Entry) -> Option<String> {
+    let backend = &rule.backends.first().filter(|_| rule.session.is_none())?.target;
     let (Path::Exact(start) | Path::Prefix(start) | Path::Regex { start, .. }) = &entry.path;
-    let others = host.rules.iter().filter(|it| it.rule.backends.first().is_some_and(|it| it.target == backend.target));
-    let mut cookies = others.filter_map(|it| it.rule.session.as_ref()?.cookie.as_ref());
-    let gets_cookie = cookies.any(|cookie| cookie.path == "/" || start.starts_with(&cookie.path));
+    // On the cookie's own host, a shorter path does not count, because the sticky rule takes the requests with the cookie.
+    let is_from_host = |cookie: &SessionCookie| {
+        let rest = start.strip_prefix(cookie.path.trim_end_matches('/'));
+        rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    };
+    let is_from_domain = |cookie: &SessionCookie| {
+        let covers_host = cookie.domain.iter().any(|domain| {
+            HostPattern::Wildcard(domain.clone()).covers(name) || name.covers(&HostPattern::Exact(domain.clone()))
+        });
+        covers_host && Path::Prefix(cookie.path.clone()).may_overlap(&entry.path)
+    };
+    let own = Vec::from_iter(host.rules.iter().filter_map(|it| cookie_for(it.rule, backend)));
+    let mut others = class.domain_sessions.iter().filter_map(|rule| cookie_for(rule, backend));
+    let gets_cookie =
+        own.iter().any(|it| is_from_host(it)) || others.any(|it| !own.contains(&it) && is_from_domain(it));
     gets_cookie
         .then(|| format!("the sticky session of another Ingress no longer holds on the paths of {}", entry.ingress))
+}
+
+/// The session cookie of a rule, if the rule has this backend.
+fn cookie_for<'a>(rule: &'a Rule, backend: &BackendTarget) -> Option<&'a SessionCookie> {
+    rule.session.as_ref()?.cookie.as_ref().filter(|_| rule.backends.first().is_some_and(|it| it.target == *backend))
 }
 
 /// Whether a rule of another Ingress takes all requests of `loser`. In the Gateway API, the age of the routes would

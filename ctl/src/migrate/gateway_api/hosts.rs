@@ -26,6 +26,8 @@ pub struct Class<'a> {
     pub hosts: BTreeMap<HostPattern, Host<'a>>,
     /// The certificates of its TLS hosts.
     pub certificates: BTreeMap<HostPattern, &'a [Key]>,
+    /// The rules whose session cookie has a `Domain`, so that clients send it to other hosts too.
+    pub domain_sessions: Vec<&'a Rule>,
 }
 
 /// The unit of conversion.
@@ -77,6 +79,7 @@ impl<'a> Class<'a> {
             default_backend: None,
             hosts: BTreeMap::new(),
             certificates: BTreeMap::new(),
+            domain_sessions: Vec::new(),
         };
         let gateway = class.gateway_key();
         for (key, resource) in source.compiled.resources() {
@@ -108,6 +111,8 @@ impl<'a> Class<'a> {
             }
             return;
         };
+        let has_domain = |rule: &&Rule| rule.session.iter().flat_map(|it| &it.cookie).any(|it| it.domain.is_some());
+        self.domain_sessions.extend(route.rules.iter().filter(|_| !served.is_empty()).filter(has_domain));
         let passing = attachments().filter(|attachment| attachment.listener == TlsHost::PASSTHROUGH);
         let passed: BTreeSet<_> = passing.flat_map(|it| &it.hosts).map(|host| &host.served).collect();
         for pattern in served {

@@ -175,11 +175,33 @@ fn a_host_stays_without_the_config_map_of_its_headers() {
 
 #[test]
 fn a_path_that_loses_the_session_of_another_ingress_differs() {
-    for (sticky, other, verdict) in [("/", "/api", "differs"), ("/app", "/api", "converted")] {
+    for (sticky, other, verdict) in [
+        ("/", "/api", "differs"),
+        ("/app", "/app/api", "differs"),
+        ("/app", "/api", "converted"),
+        ("/app", "/apple", "converted"),
+        ("/app", "/", "converted"),
+    ] {
         let sticky = on("a.example", sticky, ingress("shop/a", &[("affinity", "cookie")]));
         let report = Place::with([sticky, on("a.example", other, ingress("shop/b", &[]))]).conversion("-f all.json");
         assert_eq!(host(&report, "a.example")["verdict"], verdict, "{report:#}");
     }
+}
+
+#[test]
+fn a_host_that_loses_the_session_cookie_of_its_domain_differs() {
+    let sticky = ingress("shop/a", &[("affinity", "cookie"), ("session-cookie-domain", "shop.example")]);
+    let place = Place::with([
+        on("a.shop.example", "/app", sticky),
+        on("b.shop.example", "/", ingress("shop/b", &[])),
+        on("shop.example", "/app", ingress("shop/c", &[])),
+        on("d.shop.example", "/api", ingress("shop/d", &[])),
+        on("workshop.example", "/", ingress("shop/e", &[])),
+    ]);
+    let report = place.conversion("-f all.json");
+    let verdicts = ["b.shop.example", "shop.example", "d.shop.example", "workshop.example"];
+    let verdicts = verdicts.map(|name| host(&report, name)["verdict"].as_str().unwrap());
+    assert_eq!(verdicts, ["differs", "differs", "converted", "converted"], "{report:#}");
 }
 
 #[test]
