@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use meshgate_api::nearest_name;
 use meshgate_proto::admin::{
     DescribeObjectRequest, DescribeObjectResponse, ListEndpointsRequest, ListFindingsRequest, ListGatewaysRequest,
-    ListRouteFailuresResponse, ListRoutesRequest, MissingNode, ObjectDetail,
+    ListRouteFailuresResponse, ListRoutesRequest, ListRoutesResponse, MissingNode, ObjectDetail,
 };
 use serde::Serialize;
 
@@ -125,7 +125,7 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
     file_errors::warn(mesh, &object).await;
     let mut failure = None;
     let may_have_endpoints = response.state != "not_found" || object.kind == "Pod";
-    let endpoints =
+    let mut endpoints =
         if may_have_endpoints { or_warn("endpoints", endpoints(mesh, &object).await, &mut failure) } else { None };
     if response.state == "not_found" && endpoints.as_ref().is_some_and(|it| !it.endpoints.is_empty()) {
         ACTIVE.clone_into(&mut response.state);
@@ -136,6 +136,11 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         return Ok(Outcome::Finding);
     }
     let recent = or_warn("recent errors", recent_failures(mesh, &object).await, &mut failure).unwrap_or_default();
+    let gateways = or_warn("listeners", gateways(mesh, &object).await, &mut failure);
+    let rules = or_warn("rules", rules(mesh, &object).await, &mut failure);
+    if let (Some(endpoints), Some(rules)) = (&mut endpoints, &rules) {
+        remove_backends_of_namesakes(endpoints, rules, &object);
+    }
     let mut description = Description {
         failures: recent.failures.into_iter().map(RouteFailure::from).collect(),
         state: response.state,
@@ -143,8 +148,8 @@ pub async fn run(mesh: &Mesh, screen: &Screen, args: Args) -> Result<Outcome, Fa
         findings: response.findings.into_iter().map(Finding::from).collect(),
         details: response.details,
         policies: response.policies.into(),
-        gateways: or_warn("listeners", gateways(mesh, &object).await, &mut failure),
-        routes: or_warn("rules", routes(mesh, &object).await, &mut failure),
+        gateways,
+        routes: rules.map(|listed| own_rules(listed, &object)),
         endpoints,
         object: ObjectRef { kind: object.kind.to_owned(), namespace: object.namespace, name: object.name },
     };
@@ -223,7 +228,8 @@ async fn gateways(mesh: &Mesh, object: &Object) -> Result<Option<Gateways>, Fail
     Ok(Some(listed.into()))
 }
 
-async fn routes(mesh: &Mesh, object: &Object) -> Result<Option<Routes>, Failure> {
+/// The rules in the namespace of a route, or those that are attached to a Gateway or Service.
+async fn rules(mesh: &Mesh, object: &Object) -> Result<Option<ListRoutesResponse>, Failure> {
     let mut request = ListRoutesRequest::default();
     if has_rules(object) {
         request.namespace.clone_from(&object.namespace);
@@ -232,14 +238,17 @@ async fn routes(mesh: &Mesh, object: &Object) -> Result<Option<Routes>, Failure>
     } else {
         return Ok(None);
     }
-    let mut listed = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(request.clone()).await).await?;
+    mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(request.clone()).await).await.map(Some)
+}
+
+fn own_rules(mut listed: ListRoutesResponse, object: &Object) -> Routes {
     if has_rules(object) {
         listed.routes.retain(|it| object.is(&it.kind, &it.namespace, &it.name));
     } else {
         // A Gateway and a Service can have the same name.
         listed.routes.retain(|it| (it.gateway_kind == "Service") == (object.kind == "Service"));
     }
-    Ok(Some(listed.into()))
+    listed.into()
 }
 
 async fn endpoints(mesh: &Mesh, object: &Object) -> Result<Option<Endpoints>, Failure> {
@@ -259,26 +268,24 @@ async fn endpoints(mesh: &Mesh, object: &Object) -> Result<Option<Endpoints>, Fa
         let qualified = format!("{}/{}", object.namespace, object.name);
         listed.endpoints.retain(|it| it.pod == object.name || it.pod == qualified);
         listed.empty_backends.clear();
-    } else if has_rules(object) {
-        let others = backends_of_namesakes(mesh, object).await;
-        listed.endpoints.retain(|it| !others.contains(&kinds::backend(&it.backend)));
-        listed.empty_backends.retain(|it| !others.contains(&kinds::backend(it)));
     }
     Ok(Some(listed.into()))
 }
 
-/// The backends that only a route of another kind with this route's name uses. A peer selects endpoints by that name alone.
-async fn backends_of_namesakes(mesh: &Mesh, route: &Object) -> BTreeSet<String> {
-    let request = ListRoutesRequest { namespace: route.namespace.clone(), ..ListRoutesRequest::default() };
-    // The section of the rules reports a failure of this call.
-    let listed = mesh.call(RESPONSE_TIMEOUT, async |mut peer| peer.list_routes(request.clone()).await).await;
-    let rules = listed.map(|listed| listed.routes).unwrap_or_default();
+/// Removes the backends that only a route of another kind with this route's name uses. A peer selects endpoints by the
+/// name alone.
+fn remove_backends_of_namesakes(endpoints: &mut Endpoints, rules: &ListRoutesResponse, route: &Object) {
+    if !has_rules(route) {
+        return;
+    }
     let words = |is_own: bool| {
-        let named = rules.iter().filter(|it| it.name == route.name && (it.kind == route.kind) == is_own);
+        let named = rules.routes.iter().filter(|it| it.name == route.name && (it.kind == route.kind) == is_own);
         let texts = named.flat_map(|it| [&it.qualified_backends, &it.qualified_policies]);
         BTreeSet::from_iter(texts.flat_map(|text| text.split([' ', ',', ';', '(', ')', '='])).map(str::to_owned))
     };
-    &words(false) - &words(true)
+    let others = &words(false) - &words(true);
+    endpoints.endpoints.retain(|it| !others.contains(&kinds::backend(&it.backend)));
+    endpoints.empty_backends.retain(|it| !others.contains(&kinds::backend(it)));
 }
 
 /// For a route or a Service. A peer that does not record failures counts as missing.
