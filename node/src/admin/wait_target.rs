@@ -162,6 +162,7 @@ impl WaitTarget {
 mod tests {
     use super::*;
     use crate::admin::testing::{HEAD, member};
+    use meshgate_core::table::HeldResource;
     use meshgate_identity::InstanceId;
     use meshgate_replica::gossip::Member;
     use meshgate_replica::replicate::Ack;
@@ -182,6 +183,22 @@ mod tests {
         settled: bool,
     ) -> RequiredAcks {
         RequiredAcks::new(&followers.iter().cloned().collect(), &Members::of(members.to_vec()), nodes, settled)
+    }
+
+    #[test]
+    fn a_peer_lacks_a_resource_while_it_is_behind_or_silent_or_holds_the_resource_back() {
+        let keys = meshgate_core::session::sealing_key();
+        let lacking = |second: Option<(NodeName, Follower)>| {
+            let followers = Vec::from_iter([follower("a", 1, true, HEAD)].into_iter().chain(second));
+            let required = expected(&followers, &[member("a", true), member("b", true)], None, false);
+            required.first_without(&keys, HEAD).map(ToString::to_string)
+        };
+        let mut holding = follower("b", 1, true, HEAD);
+        holding.1.ack.held.push(HeldResource { key: keys.clone(), reason: "a key is missing".to_owned() });
+        for slow in [None, Some(follower("b", 1, true, SnapshotId::default())), Some(holding)] {
+            assert_eq!(lacking(slow).as_deref(), Some("b"));
+        }
+        assert_eq!(lacking(Some(follower("b", 1, true, HEAD))), None);
     }
 
     #[test]

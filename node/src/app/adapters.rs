@@ -197,12 +197,18 @@ pub(super) struct LocalReplicaView {
     pub refused: watch::Receiver<Option<RefusedCommit>>,
     pub followers: Followers,
     pub members: watch::Receiver<Arc<Members>>,
+    pub nodes: watch::Receiver<Nodes>,
 }
 
 impl LocalReplicaView {
-    pub(super) fn new(replica: &Handles, members: watch::Receiver<Arc<Members>>) -> Self {
+    pub(super) fn new(
+        replica: &Handles,
+        members: watch::Receiver<Arc<Members>>,
+        nodes: watch::Receiver<Nodes>,
+    ) -> Self {
         let Handles { applied, refused, followers, .. } = replica;
-        LocalReplicaView { applied: applied.clone(), refused: refused.clone(), followers: followers.clone(), members }
+        let (applied, refused, followers) = (applied.clone(), refused.clone(), followers.clone());
+        LocalReplicaView { applied, refused, followers, members, nodes }
     }
 }
 
@@ -248,10 +254,9 @@ impl ReplicaView for LocalReplicaView {
     }
 
     fn gateway_without_keys(&self, head: SnapshotId) -> Option<String> {
-        let (members, keys) = (self.members.borrow().clone(), session::sealing_key());
-        let has_keys = |follower: &Follower| follower.ack.live >= head && !follower.ack.holds(&keys);
-        let mut gateways = members.alive().filter(|member| member.facts.roles.gateway).map(|it| &it.facts.node);
-        self.followers.read(|all| gateways.find(|node| !all.get(*node).is_some_and(has_keys)).map(NodeName::to_string))
+        let (members, nodes) = (self.members.borrow().clone(), self.nodes.borrow().clone());
+        let required = self.followers.read(|followers| RequiredAcks::new(followers, &members, nodes.as_deref(), false));
+        required.first_without(&session::sealing_key(), head).map(NodeName::to_string)
     }
 }
 

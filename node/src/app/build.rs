@@ -439,7 +439,7 @@ impl<'a> Base<'a> {
             mesh_id: self.member.mesh_id().to_owned(),
             settings,
             source: source.clone(),
-            replica: Arc::new(adapters::LocalReplicaView::new(replica, members)),
+            replica: Arc::new(adapters::LocalReplicaView::new(replica, members, source.nodes())),
             signer: Arc::new(move |epoch| {
                 let key = LeaderKey::issue(&ca, &node, epoch)?;
                 Ok(Box::new(EpochSigner(key, ca.trust().clone())) as Box<_>)

@@ -156,3 +156,22 @@ impl Generations {
         Some(codes::KEY_GENERATION_INVALID.to_finding(message))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_slow_gateway_delays_new_keys_only_for_a_limited_time() {
+        let seals_after = |waited: Duration, slow_gateway: Option<&str>| {
+            let mut generations = Generations::resume(None, None);
+            let published_at = Instant::now().checked_sub(waited);
+            generations.next = Some(Next { name: "new".to_owned(), not_before: Instant::now(), published_at });
+            generations.advance("new", None, || slow_gateway.map(str::to_owned));
+            generations.state.current == "new"
+        };
+        assert!(seals_after(DISTRIBUTION_TIME, None));
+        assert!(!seals_after(DISTRIBUTION_TIME, Some("slow")));
+        assert!(seals_after(MAX_DISTRIBUTION_TIME, Some("slow")));
+    }
+}

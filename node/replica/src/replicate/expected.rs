@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use meshgate_core::snapshot::{Key, SnapshotId};
 use meshgate_identity::NodeName;
 
 use super::acks::{Follower, FollowerMap};
@@ -36,5 +37,11 @@ impl RequiredAcks {
             peers.entry(node.clone()).or_insert_with(|| known.cloned());
         }
         RequiredAcks { peers, settled }
+    }
+
+    /// The first peer that has not reported that it serves a resource as of `head`, or of a later snapshot.
+    pub fn first_without(&self, resource: &Key, head: SnapshotId) -> Option<&NodeName> {
+        let serves = |follower: &Follower| follower.ack.live >= head && !follower.ack.holds(resource);
+        self.peers.iter().find(|(_, follower)| !follower.as_ref().is_some_and(serves)).map(|(node, _)| node)
     }
 }
