@@ -66,7 +66,7 @@ fn settings(data: &BTreeMap<String, String>, check: Checker) -> ControllerSettin
     responses::read(&mut reader, &mut settings);
     defaults::global_auth(data, &mut reader, &mut settings);
     defaults::read(&mut reader, &mut settings);
-    // The compiler reads these two from the map's data.
+    // The compiler reads these two from the map's data, because the released `ControllerSettings` cannot carry them.
     reader.raw("no-tls-redirect-locations");
     reader.parsed("proxy-request-buffering", "on or off", |text| ["on", "off"].contains(&text).then_some(()));
     (settings.unenforced, settings.findings) = reader.finish();

@@ -103,7 +103,7 @@ pub(super) fn policy(value: &Value, check: &mut Checker) -> RoutePolicy {
     policy
 }
 
-/// Whether a `spec` restricts by a field that the CRD of 0.3.0 drops.
+/// Whether a `spec` restricts by a field that the CRD of 0.3.0 drops. It reads the JSON, to cover invalid policies too.
 fn has_newer_fields(spec: &Value) -> bool {
     let (redirect, size) = (&spec["https"]["redirect"], &spec["defaultMaxBodySize"]);
     !spec["maxConcurrentRequests"].is_null()

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use meshgate_control::kubernetes::lease;
 use meshgate_core::compile::Settings;
-use meshgate_core::intent::ObjectKind;
+use meshgate_core::intent::{Object, ObjectKind, ObjectRef, Spec};
 use meshgate_core::snapshot::{Key, Kind, Resource};
 use meshgate_runtime::drain::Phase;
 use meshgate_wire::{Snapshot, decode};
@@ -218,6 +218,35 @@ async fn the_default_policy_of_a_class_outlives_its_parameters_and_the_leader() 
     name(Value::Null).await;
     leading.until(&applied, "it ends with the reference", |snapshot| seen(snapshot) == Some((81, false, 0))).await;
     leading.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+#[ignore = "needs MESHGATE_KUBE_BIN (etcd and kube-apiserver)"]
+async fn a_policy_is_closed_if_an_older_crd_has_dropped_its_restriction() {
+    let server = Server::separate("lost-fields");
+    let (objects, applied) = (shop(&server).await, Applied::default());
+    install_route_policy(&objects).await;
+    let spec = json!({"targetRefs": [{"kind": "HTTPRoute", "name": "cart"}], "maxConcurrentRequests": 5, "timeouts": {"request": "5s"}});
+    objects.create("routepolicies", "limit", json!({"spec": spec})).await;
+    let running = Running::start(&server, &applied).await;
+    until(&objects, "routepolicies", "limit", "it is marked", |policy| policy["status"]["fieldsIntact"] == true).await;
+    running.end().await;
+
+    let mut older: Value =
+        serde_saphyr::from_str(include_str!("../../../../manifests/base/crd-route-policy.yaml")).unwrap();
+    let schema = older.pointer_mut("/spec/versions/0/schema/openAPIV3Schema/properties").unwrap();
+    for (part, field) in [("spec", "maxConcurrentRequests"), ("status", "fieldsIntact")] {
+        schema[part]["properties"].as_object_mut().unwrap().remove(field).unwrap();
+    }
+    objects.send("PATCH", &format!("{CRDS}/routepolicies.meshgate.dev"), older).await.unwrap();
+    let is_pruned = |policy: &Value| policy["spec"]["maxConcurrentRequests"].is_null();
+    until(&objects, "routepolicies", "limit", "the API server drops the field", is_pruned).await;
+
+    let watching = watching(&server.config(server.port)).await;
+    let name = ObjectRef::new(ObjectKind::RoutePolicy, &objects.namespace, "limit");
+    let is_closed = |object: &Object| matches!(&object.spec, Spec::RoutePolicy(policy) if policy.broken.is_some());
+    Seen::open(&watching.source, &objects.namespace)
+        .until("the policy is closed", |seen| seen.objects.get(&name).is_some_and(is_closed));
 }
 
 /// A namespace for meshgate, with the admission policies of the manifests.

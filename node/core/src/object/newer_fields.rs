@@ -4,8 +4,6 @@
 //! admit more. The status of a policy with such fields therefore has a condition, and a field beside it. The older CRD
 //! drops the field too, but keeps the condition.
 
-use crate::compile::Condition;
-
 /// Whether a policy has restrictions that the CRD of 0.3.0 lacks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -30,16 +28,5 @@ impl NewerFields {
     /// Whether the policy has such restrictions, or is meant to.
     pub fn are_used(self) -> bool {
         self != NewerFields::Unused
-    }
-
-    /// The status condition. `fields` names them for its message.
-    pub(crate) fn condition(self, scope: &str, fields: &str) -> Option<Condition> {
-        let reason = match self {
-            NewerFields::Unused => return None,
-            NewerFields::Present => Self::PRESENT,
-            NewerFields::Lost => "FieldsLost",
-        };
-        let message = format!("remove {fields} before a rollback to 0.3.0, whose CRD drops them");
-        Some(Condition { scope: scope.to_owned(), kind: Self::CONDITION, status: true, reason, message })
     }
 }

@@ -1,7 +1,7 @@
 //! Constructors for statuses and their conditions.
 
 use crate::compile::Condition;
-use crate::object::{Meta, ObjectStatus};
+use crate::object::{Meta, NewerFields, ObjectStatus};
 use crate::snapshot::Key;
 
 /// `Accepted`.
@@ -54,6 +54,17 @@ pub(crate) fn condition_false(
 pub(crate) fn status(meta: &Meta, key: Option<Key>, mut conditions: Vec<Condition>) -> ObjectStatus {
     conditions.sort_by(|a, b| (&a.scope, a.kind).cmp(&(&b.scope, b.kind)));
     ObjectStatus { key, conditions, ..ObjectStatus::new(meta.object.clone(), meta.generation) }
+}
+
+/// Returns the condition of a policy with restrictions that an older CRD drops. `names` lists them for its message.
+pub(crate) fn needs_current_crd(scope: &str, fields: NewerFields, names: &str) -> Option<Condition> {
+    let reason = match fields {
+        NewerFields::Unused => return None,
+        NewerFields::Present => NewerFields::PRESENT,
+        NewerFields::Lost => "FieldsLost",
+    };
+    let message = format!("remove {names} before a rollback to 0.3.0, whose CRD drops them");
+    Some(condition_true_with(scope, NewerFields::CONDITION, reason, message))
 }
 
 /// Adds the advice on a policy's misleading values to its `Accepted` condition, if that is true.

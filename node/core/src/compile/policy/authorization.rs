@@ -2,7 +2,7 @@
 
 use crate::compile::codes;
 use crate::compile::diagnostics::status::{
-    ACCEPTED, condition_false, condition_true, condition_true_with, status, with_advice,
+    ACCEPTED, condition_false, condition_true, condition_true_with, needs_current_crd, status, with_advice,
 };
 use crate::compile::gateway::parameters;
 use crate::compile::objects::store::Objects;
@@ -79,7 +79,7 @@ pub(crate) fn evaluate(objects: &Objects, object: &Object, coverage: Coverage) -
             findings.push(codes::DENY_SOURCE_NOT_FOUND.at(&meta.object, field.as_str(), message));
         }
     }
-    let needs_crd = declared.newer_fields.condition("", "the conditions on hosts and client addresses");
+    let needs_crd = needs_current_crd("", declared.newer_fields, "the conditions on hosts and client addresses");
     Some((status(meta, Some(key), [accepted].into_iter().chain(needs_crd).collect()), findings))
 }
 

@@ -15,6 +15,7 @@ mod users;
 
 use std::collections::BTreeMap;
 
+use crate::compile::Condition;
 use crate::compile::codes::Code;
 use crate::compile::diagnostics::status::{ACCEPTED, RESOLVED_REFS, condition_false, condition_true, status};
 use crate::compile::objects::attached::PolicyEffect;
@@ -122,6 +123,16 @@ impl PolicyOutput {
 
     /// Sets the status, with the first [`MAX_ANCESTORS`] distinct ancestors.
     fn report(&mut self, meta: &Meta, ancestors: impl IntoIterator<Item = Ancestor>) {
+        self.report_with(meta, ancestors, |_| None);
+    }
+
+    /// Like [`Self::report`]. `more` gives another condition for the scope of each ancestor.
+    fn report_with(
+        &mut self,
+        meta: &Meta,
+        ancestors: impl IntoIterator<Item = Ancestor>,
+        more: impl Fn(&str) -> Option<Condition>,
+    ) {
         let (mut parents, mut conditions) = (Vec::<ParentStatus>::new(), Vec::new());
         for ancestor in ancestors {
             let scope = ancestor.scope();
@@ -134,6 +145,7 @@ impl PolicyOutput {
                     None => condition_true(&scope, kind, kind),
                 });
             }
+            conditions.extend(more(&scope));
             parents.push(ParentStatus { scope, reference: ancestor.reference });
         }
         let key = self.resources.first().map(|(key, _)| key.clone());

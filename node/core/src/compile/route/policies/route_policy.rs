@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Ancestor, Inputs, PolicyOutput, TargetProblem, users};
 use crate::admission;
 use crate::compile::codes::{self, Code};
-use crate::compile::diagnostics::status::with_advice;
+use crate::compile::diagnostics::status::{needs_current_crd, with_advice};
 use crate::compile::objects::attached::{self, PolicyEffect};
 use crate::compile::route::backends::{self, ReferenceStyle};
 use crate::compile::route::routes::RouteProblem;
@@ -139,12 +139,10 @@ pub(super) fn compile(inputs: Inputs<'_>, meta: &Meta, policy: &object::RoutePol
         let refusal = ancestor.refusal.or_else(|| invalid.clone()).or(closes);
         Ancestor { refusal, unresolved: unresolved.clone(), reference: ancestor.reference }
     });
-    output.report(meta, ancestors);
+    output.report_with(meta, ancestors, |scope| needs_current_crd(scope, policy.newer_fields, NEWER_FIELDS));
     if let Some(status) = &mut output.status {
         let advised = status.conditions.drain(..).map(|it| with_advice(it, policy.misleading.as_deref()));
-        let needs_crd = status.parents.iter().filter_map(|it| policy.newer_fields.condition(&it.scope, NEWER_FIELDS));
-        status.conditions = advised.chain(needs_crd).collect();
-        status.conditions.sort_by(|a, b| (&a.scope, a.kind).cmp(&(&b.scope, b.kind)));
+        status.conditions = advised.collect();
     }
     output
 }
