@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-01T14:51:03Z"
+date: "2027-01-10T01:12:45Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.7.0
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: meshgate
   project: meshgate
   url: https://meshgate.invalid
-  version: 0.4.0+27db2583
+  version: 0.4.0+237baaab
 kind: ConformanceReport
 mode: default
 profiles:

@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2027-01-01T14:40:21Z"
+date: "2027-01-10T01:02:26Z"
 gatewayAPIChannel: experimental
 gatewayAPIVersion: v1.7.0
 implementation:
@@ -8,18 +8,10 @@ implementation:
   organization: meshgate
   project: meshgate
   url: https://meshgate.invalid
-  version: 0.4.0+27db2583
+  version: 0.4.0+237baaab
 kind: ConformanceReport
 mode: default
 profiles:
-- core:
-    result: success
-    statistics:
-      Failed: 0
-      Passed: 3
-      Skipped: 0
-  name: MESH-GRPC
-  summary: Core tests succeeded.
 - core:
     result: success
     statistics:
@@ -235,6 +227,14 @@ profiles:
     - GatewayAddressRoutabilityCluster
   name: GATEWAY-UDP
   summary: Core tests succeeded. Extended tests succeeded.
+- core:
+    result: success
+    statistics:
+      Failed: 0
+      Passed: 3
+      Skipped: 0
+  name: MESH-GRPC
+  summary: Core tests succeeded.
 succeededProvisionalTests:
 - BackendTLSPolicyPreserveForeignStatus
 - GatewayPreserveForeignConditions
