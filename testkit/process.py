@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import ctypes
 import os
 import resource
 import signal
@@ -16,6 +17,7 @@ from testkit import Failure, namespaces
 
 LOG_LINES = 10
 STOP_SECONDS = 30
+SYS_PIDFD_OPEN = 434
 
 
 def output(command: Sequence[object], seconds: float = 60) -> str:
@@ -30,6 +32,14 @@ def stop(child: subprocess.Popen[bytes]) -> None:
     """Sends SIGSTOP, and waits for its effect: the threads run on until one of them has taken the signal."""
     child.send_signal(signal.SIGSTOP)
     os.waitid(os.P_PID, child.pid, os.WSTOPPED | os.WEXITED | os.WNOWAIT)
+
+
+def open_pidfd(pid: int) -> int:
+    """Like os.pidfd_open, which a Python lacks if it was built with old kernel headers, as conda-forge's is."""
+    descriptor: int = namespaces.LIBC.syscall(ctypes.c_long(SYS_PIDFD_OPEN), pid, 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), f"cannot open process {pid}")
+    return descriptor
 
 
 def pinned(*cores: int) -> list[str]:

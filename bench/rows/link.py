@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from testkit import namespaces
-from testkit.process import Process, output, pinned
+from testkit.process import Process, open_pidfd, output, pinned
 
 SOURCE = Path(__file__).resolve().parents[1] / "src/bin/link.rs"
 DEVICE = "wire"
@@ -87,7 +87,7 @@ def ip(command: str) -> None:
 def shrink_udp_buffers(process: Process) -> None:
     """Caps the buffers of a process's UDP sockets. The kernel's own cap is the same for all namespaces, so it is left alone."""
     with contextlib.ExitStack() as stack:
-        handle = os.pidfd_open(process.pid)
+        handle = open_pidfd(process.pid)
         stack.callback(os.close, handle)
         for entry in (process.proc / "fd").iterdir():
             copy = namespaces.LIBC.syscall(ctypes.c_long(SYS_PIDFD_GETFD), handle, int(entry.name), 0)

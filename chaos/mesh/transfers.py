@@ -23,6 +23,8 @@ LIMIT = 1 << 30
 # Every so many readers are fast for their first bytes, which lets the kernel enlarge its buffers.
 FAST_EVERY, FAST_BYTES = 50, 2 << 20
 RESUMED_BYTES = 1 << 20
+# Linux's number. A Python that was built with old kernel headers, such as conda-forge's, lacks the constant.
+TCP_NOTSENT_LOWAT = 25
 # A prime, so that no loss of whole buffers goes unnoticed.
 PERIOD = 65521
 PATTERN = memoryview(random.Random(0).randbytes(PERIOD) * 3)
@@ -41,7 +43,7 @@ class Senders:
         self.thread.start()
 
     def add(self, stream: socket.socket) -> None:
-        stream.setsockopt(socket.IPPROTO_TCP, socket.TCP_NOTSENT_LOWAT, 4096)
+        stream.setsockopt(socket.IPPROTO_TCP, TCP_NOTSENT_LOWAT, 4096)
         stream.setblocking(False)
         self.sockets[stream.fileno()], self.positions[stream.fileno()] = stream, 0
         self.events.register(stream, select.EPOLLOUT)

@@ -11,7 +11,7 @@ from typing import BinaryIO
 
 from mesh import cgroup
 from qemu.job import GUEST, OUTPUT_PORT, STATUS_PORT, Job
-from testkit.process import output
+from testkit.process import open_pidfd, output
 
 CGROUPS = Path("/sys/fs/cgroup")
 # The soft and hard limits that systemd gives to a service.
@@ -79,7 +79,7 @@ def run(command: list[str], directory: str, port: BinaryIO) -> int:
         return 127
     assert child.stdout is not None
     pipe = child.stdout.fileno()
-    exited = os.pidfd_open(child.pid)
+    exited = open_pidfd(child.pid)
     while True:
         ready = select.select([pipe, exited], [], [])[0]
         # One read empties the pipe.
