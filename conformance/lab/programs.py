@@ -43,10 +43,13 @@ def load(lab: Lab, grpc: bool = False) -> None:
         files |= {f"/bin/{name}": str(lab.bin / name) for name in ("grpc-interop-client", "grpc-interop-server")}
     # PostgreSQL finds its files relative to its programs, so they keep their paths.
     kept = [str(home / name) for name in ("bin/initdb", "bin/postgres", "bin/psql", "bin/pgbench", "lib/plpgsql.so", "lib/dict_snowball.so")]
-    kept += re.findall(r"(/\S+) \(0x", lab.run("ldd", *files.values(), *kept, check=False))
+    libraries = re.findall(r"(/\S+) \(0x", lab.run("ldd", *files.values(), *kept, check=False))
+    # The image has no ld.so.cache, and a library such as a newer GCC's may be outside the default folders.
+    search_path = ":".join(sorted({str(pathlib.Path(library).parent) for library in libraries}))
+    kept += libraries
     kept += [str(path) for path in pathlib.Path("/usr/share/postgresql", home.name).rglob("*") if path.is_file() and "man" not in path.parts]
     files |= {path: path for path in kept}
     archive = lab.images / "programs.tar"
-    lab.run(lab.bin / "mkimage", "-o", archive, "-tag", IMAGE, "-env", f"PATH=/bin:{home}/bin", "-entrypoint", "/bin/bash", "-entrypoint", "-ec",
-            *(f"{source}={destination}" for destination, source in sorted(files.items())))
+    lab.run(lab.bin / "mkimage", "-o", archive, "-tag", IMAGE, "-env", f"PATH=/bin:{home}/bin", "-env", f"LD_LIBRARY_PATH={search_path}",
+            "-entrypoint", "/bin/bash", "-entrypoint", "-ec", *(f"{source}={destination}" for destination, source in sorted(files.items())))
     lab.cluster("load", archive)
