@@ -120,6 +120,7 @@ def run(options: argparse.Namespace) -> int:
         signal.signal(number, signal.default_int_handler)
     target = Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target").resolve()
     os.environ.update(CARGO_TARGET_DIR=str(target), PYTHONUNBUFFERED="1")
+    os.environ.setdefault("PYTHONPATH", str(needs.MODULES))
     # .ci/conformance has another default, whose cluster the cleanup would miss.
     os.environ.setdefault("MESHGATE_LAB", "0")
     given = {"target": target, "bin": options.bin, "release": options.release, **dict(options.released)}

@@ -2,11 +2,16 @@
 
 import os
 import shutil
+import sys
+from importlib.machinery import PathFinder
 
+from long_suites import CACHE
 from long_suites.suite import Suite
 from testkit.releases import COMMITS
 
 CLUSTER = ("root", "go", "runc", "ip", "nft", "iptables", "openssl")
+# On a machine without PyYAML, .ci/chart installs it there.
+MODULES = CACHE / "chart/python"
 # The Debian package of a program, if their names differ.
 PACKAGES = {
     "c++": "g++", "cc": "gcc", "dig": "bind9-dnsutils", "dnsmasq": "dnsmasq-base", "h2load": "nghttp2-client", "ip": "iproute2",
@@ -15,6 +20,7 @@ PACKAGES = {
 NOT_IN_DEBIAN = {
     "root": "run as root", "cargo": "install Rust", "rustc": "install Rust", "go": "install Go 1.27", "javac": "install JDK 25",
     "node": "install Node.js 26", "npm": "install Node.js 26", "oauth2-proxy": "install oauth2-proxy 7, for example from conda-forge",
+    "PyYAML": "install PyYAML, or run .ci/chart once",
 }
 
 
@@ -27,6 +33,8 @@ def describe(suite: Suite) -> str:
 def is_met(need: str) -> bool:
     if need == "root":
         return os.geteuid() == 0
+    if need == "PyYAML":
+        return PathFinder.find_spec("yaml", [*sys.path, str(MODULES)]) is not None
     # The suite's setup installs Helm.
     return need == "helm" or shutil.which(need) is not None
 
