@@ -24,20 +24,23 @@ PROXIES = ("root", "nginx", "haproxy", "h2load", "wrk", "openssl")
 
 CHAOS = "chaos/run --bin {bin}/meshgate --slack {slack}"
 CHAOS_AMBIENT = "chaos/ambient --bin {bin}/meshgate --slack {slack}"
+# The checks of chaos/ambient that need an earlier release. The group compatibility runs them, and chaos-ambient skips them.
+BESIDE_0_3_0 = ("shared-restrictions", "new-conditions", "implicit-old-receiver", "implicit-old-continue", "old-receiver-trailers",
+                "egress-old-peer", "routed-old-peer")
+BESIDE_0_2_0 = ("new-restrictions",)
+UPGRADES = ("helpers-first", "peers-first")
 OFFICIAL = "conformance/run --release {release} --all-profiles --report {out} --save"
 
 COMPATIBILITY = [
     Suite("released-tests", "0.3.0's integration tests, against today's libraries", 30, [".ci/released-tests"], ("cargo",)),
     Suite("mixed-0.3.0", "Peers beside 0.3.0 under load and restrictions, with either as the leader", 3,
-          [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate shared-restrictions new-conditions"
-           " implicit-old-receiver implicit-old-continue old-receiver-trailers egress-old-peer routed-old-peer"],
-          (*NAMESPACES, "dnsmasq")),
+          [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate " + " ".join(BESIDE_0_3_0)], (*NAMESPACES, "dnsmasq")),
     Suite("churn-0.3.0", "Peers beside 0.3.0 under churn, with relays, failovers, an upgrade and a rollback", 2,
           [CHAOS + " --old-bin {0.3.0}/meshgate mixed-versions"], NAMESPACES),
     Suite("streams-0.3.0", "Pods' open connections through an upgrade from 0.3.0, and back", 5,
-          [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate helpers-first peers-first"], NAMESPACES),
+          [CHAOS_AMBIENT + " --old-bin {0.3.0}/meshgate " + " ".join(UPGRADES)], NAMESPACES),
     Suite("mixed-0.2.0", "Peers beside 0.2.0, which must close routes whose restrictions it lacks", 5,
-          [CHAOS_AMBIENT + " --old-bin {0.2.0}/meshgate new-restrictions helpers-first peers-first"], NAMESPACES),
+          [CHAOS_AMBIENT + " --old-bin {0.2.0}/meshgate " + " ".join(BESIDE_0_2_0 + UPGRADES)], NAMESPACES),
     Suite("upgrade-0.3.0", "An upgrade from 0.3.0 under load, and back", 10,
           ["conformance/upgrade --release {release} --released {0.3.0} --released-version 0.3.0 released"], cluster=EMPTY),
     Suite("rollback-0.3.0", "Helm rollbacks to 0.3.0 with a newer restriction, a standby and a sleeping workload", 15,
@@ -108,8 +111,7 @@ FAULTS = [
     Suite("chaos-gateways", "The faults of gateways", 15,
           [CHAOS + " --all --skip soak --skip mixed-versions --skip stall-runtime --skip deadly-route"], (*NAMESPACES, "openssl")),
     Suite("chaos-ambient", "The checks of the ambient mesh", 51,
-          [CHAOS_AMBIENT + " --skip soak --skip helpers-first --skip peers-first --skip new-restrictions --skip shared-restrictions --skip new-conditions"
-           " --skip egress-old-peer --skip routed-old-peer --skip implicit-old-receiver --skip implicit-old-continue --skip old-receiver-trailers"],
+          [CHAOS_AMBIENT + "".join(f" --skip {name}" for name in ("soak", *BESIDE_0_3_0, *BESIDE_0_2_0, *UPGRADES))],
           (*NAMESPACES, "node", "dnsmasq")),
     Suite("differential", "The mesh against the plain network, through every outage", 10,
           ["chaos/differential --bin {bin}/meshgate --outages --timeout 60"], NAMESPACES),
