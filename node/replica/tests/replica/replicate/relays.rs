@@ -115,6 +115,8 @@ async fn a_relay_that_loses_the_leader_sends_its_followers_back() {
     mesh.settles(2).await;
     let cut_off = mesh.followers.remove(0);
     cut_off.see(None, Vec::new());
+    let has_left = || !mesh.leader.handles.followers.snapshot().get(&cut_off.node).is_some_and(|it| it.connected);
+    within("the relay leaves the leader", WAIT, has_left).await;
     mesh.edit(vec![put("edited", 1)]).await;
     assert!(cut_off.head() < mesh.history.id);
 }
