@@ -36,6 +36,10 @@ const REPORT_INTERVAL: Duration = Duration::from_secs(3);
 const START_WAIT: Duration = Duration::from_secs(1);
 /// How long a new strict pod waits for the peer to report it, before its start fails.
 const REPORT_WAIT: Duration = Duration::from_secs(5);
+/// The error of a start that has waited for [`REPORT_WAIT`]. The helper cannot tell which of the causes applies.
+const NOT_REPORTED: &str = "the gateway on this node has not reported the pod to the mesh. Check that the gateway runs. \
+    If it does, search the leader's log for \"may not claim\": the leader refuses an address that another pod has, \
+    or that is outside the node's podCIDRs";
 /// The pause after `accept` has failed.
 const ACCEPT_DELAY: Duration = Duration::from_millis(100);
 
@@ -253,7 +257,7 @@ impl Client {
         };
         // Other nodes may still take its address for that of a machine, and would send it plain text.
         if sandbox.needs_report && !self.shared.wait_for_report(&sandbox.id, began + REPORT_WAIT) {
-            return Err("the gateway on this node has not reported the pod to the mesh; check that it runs".to_owned());
+            return Err(NOT_REPORTED.to_owned());
         }
         self.shared.wait_for_start(&sandbox.id, began + START_WAIT);
         Ok(())
