@@ -21,7 +21,7 @@ from long_suites.catalog import GROUPS, SUITES
 from long_suites.programs import NAMES, Programs
 from long_suites.runner import BUILD_MINUTES, Runner, summarize
 from long_suites.suite import Suite
-from testkit import Failure, process
+from testkit import Failure, modules, process
 from testkit.releases import COMMITS
 
 
@@ -120,7 +120,7 @@ def run(options: argparse.Namespace) -> int:
         signal.signal(number, signal.default_int_handler)
     target = Path(os.environ.get("CARGO_TARGET_DIR") or CACHE / "target").resolve()
     os.environ.update(CARGO_TARGET_DIR=str(target), PYTHONUNBUFFERED="1")
-    os.environ.setdefault("PYTHONPATH", str(needs.MODULES))
+    modules.pass_yaml_to_children()
     # .ci/conformance has another default, whose cluster the cleanup would miss.
     os.environ.setdefault("MESHGATE_LAB", "0")
     given = {"target": target, "bin": options.bin, "release": options.release, **dict(options.released)}

@@ -2,16 +2,12 @@
 
 import os
 import shutil
-import sys
-from importlib.machinery import PathFinder
 
-from long_suites import CACHE
 from long_suites.suite import Suite
+from testkit import modules
 from testkit.releases import COMMITS
 
 CLUSTER = ("root", "go", "runc", "ip", "nft", "iptables", "openssl")
-# On a machine without PyYAML, .ci/chart installs it there.
-MODULES = CACHE / "chart/python"
 # The Debian package of a program, if their names differ.
 PACKAGES = {
     "c++": "g++", "cc": "gcc", "dig": "bind9-dnsutils", "dnsmasq": "dnsmasq-base", "h2load": "nghttp2-client", "ip": "iproute2",
@@ -34,7 +30,7 @@ def is_met(need: str) -> bool:
     if need == "root":
         return os.geteuid() == 0
     if need == "PyYAML":
-        return PathFinder.find_spec("yaml", [*sys.path, str(MODULES)]) is not None
+        return modules.has_yaml()
     # The suite's setup installs Helm.
     return need == "helm" or shutil.which(need) is not None
 

@@ -1,5 +1,6 @@
 """Tests that .ci/suites takes nothing but a complete run for a success, and that it cleans up."""
 
+import importlib
 import os
 import signal
 import sys
@@ -14,7 +15,7 @@ from long_suites import catalog, coverage, runner  # noqa: E402
 from long_suites.programs import Programs  # noqa: E402
 from long_suites.runner import Outcome, Runner, summarize  # noqa: E402
 from long_suites.suite import Cluster, Suite  # noqa: E402
-from testkit import polling  # noqa: E402
+from testkit import modules, polling  # noqa: E402
 from testkit.releases import COMMITS  # noqa: E402
 
 
@@ -56,6 +57,18 @@ class Suites(unittest.TestCase):
 
     def test_a_missing_tool_or_program_is_no_success(self):
         self.expect([suite("true", needs=("no-such-tool",)), suite("true {bin}"), suite("true {bin}")], [Outcome.NOT_RUN] * 3)
+
+    def test_pyyaml_is_found_where_the_chart_test_installs_it(self):
+        self.enterContext(mock.patch.object(modules, "INSTALLED", self.folder / "modules"))
+        self.enterContext(mock.patch.object(modules, "sys", mock.Mock(path=[])))
+        self.enterContext(mock.patch.dict(os.environ, PYTHONPATH=str(self.folder / "own")))
+        modules.pass_yaml_to_children()
+        importing = suite("python3 -B -S -c 'import yaml, own'", needs=("PyYAML",))
+        self.expect([importing], [Outcome.NOT_RUN])
+        self.script("own/own.py")
+        self.script("modules/yaml.py")
+        importlib.invalidate_caches()
+        self.expect([importing], [Outcome.PASSED])
 
     def test_a_skipped_check_fails_the_suite_unless_it_is_expected(self):
         command = "echo 3 passed, 0 failed, 1 skipped"

@@ -1,14 +1,13 @@
 """The command line."""
 
 import argparse
-import os
 import time
 from pathlib import Path
 
 from inpod.main import require_program, require_tools
 from inpod.real_clients import programs
 from standby import reference, two_clusters
-from testkit import Failure, namespaces
+from testkit import Failure, modules, namespaces
 
 PARTS = ("two-clusters", "nginx")
 DESCRIPTION = """Tests standby backends in private namespaces. Needs root, Go, nginx, nftables, OpenSSL, curl and PyYAML.
@@ -55,8 +54,7 @@ def main() -> int:
 
 def run_isolated(options: argparse.Namespace) -> int:
     namespaces.prepare_for_peers(options.inside, options.bin)
-    # On a machine without PyYAML, .ci/chart has installed it there.
-    os.environ["PYTHONPATH"] = str(Path.home() / ".cache/meshgate/chart/python")
+    modules.pass_yaml_to_children()
     failed = 0
     for part in options.parts:
         print(part, flush=True)
