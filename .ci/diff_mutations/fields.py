@@ -22,12 +22,14 @@ UNUSED = {
 NOT_SHOWN = {
     "valid only together with the fields beside it": [
         "*ources.type", "RoutePolicy.backend.loadBalancing.type", "*.group", "*Ref.kind", "*Refs.kind", "*.namespace",
+        "RoutePolicy.backend.standby.kind",
     ],
     "shows only over time or under load": [
         "RoutePolicy.backend.ejection.duration", "RoutePolicy.backend.healthCheck.*Threshold", "RoutePolicy.backend.healthCheck.timeout",
         "RoutePolicy.backend.maxRequestsPerEndpoint", "RoutePolicy.backend.slowStart", "RoutePolicy.externalAuth.cache.ttl",
         "RoutePolicy.retry.backoff", "RoutePolicy.timeouts.send", "GatewayParameters.timeouts.*",
         "RoutePolicy.backend.healthCheck.interval", "RoutePolicy.backend.healthCheck.statuses", "RoutePolicy.rateLimits.per",
+        "RoutePolicy.maxConcurrentRequests",
     ],
     "the Gateway is in the namespace of the pods": ["AuthorizationPolicy.*.gateway.allNamespaces"],
     "shows only in metrics, or with several peers": ["RoutePolicy.rateLimits.name", "RoutePolicy.rateLimits.scope"],

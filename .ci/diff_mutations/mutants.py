@@ -21,7 +21,7 @@ ALTERNATIVES: list[Sequence[object]] = [
     ["Header", "Cookie", "Query"], ["Address", "Global"], ["Enforce", "Count"], ["Cluster", "Peer"], ["ConfigMap", "Secret"],
     ["client_secret_post", "client_secret_basic"], ["Leaf", "Chain", "Disabled"], ["Required", "Optional"], ["Full", "Partial"],
     ["AllowValidOnly", "AllowInsecureFallback"], ["Permanent", "Session"], ["1.2", "1.3"], ["TLSv1.2", "TLSv1.3"],
-    ["HTTPRoute", "GRPCRoute"], ["127.0.2.1", "127.0.2.2"], ["optional", "optional_no_ca"], [301, 302], [307, 308],
+    ["HTTPRoute", "GRPCRoute"], ["HTTP1", "HTTP2"], ["127.0.2.1", "127.0.2.2"], ["optional", "optional_no_ca"], [301, 302], [307, 308],
 ]
 
 
