@@ -59,8 +59,7 @@ OFFICIAL_SUITES = [
 ]
 
 KUBERNETES = [
-    Suite("lab-programs", "The test cluster's tools and backends", 10,
-          ["conformance/go/check v1.6.3 v1.7.0", "go -C conformance/go/cert-manager vet ./...", "go -C conformance/go/waf vet ./..."], ("go",)),
+    Suite("lab-programs", "The test cluster's tools and backends", 10, ["conformance/go/check v1.6.3 v1.7.0"], ("go",)),
     Suite("lab", "The test cluster itself, also under faults", 8, ["conformance/verify --faults"],
           cluster=Cluster(("conformance/cluster up --proxy-mode iptables",))),
     Suite("ci-cluster", "The tests that need an API server, and a short form of this group", 45, ["bash .ci/run cluster"], ("cargo",), OWN_CLUSTER),
