@@ -20,7 +20,7 @@ nginx         compares which requests move with nginx's `backup` servers, on gen
 def arguments() -> argparse.Namespace:
     parser = argparse.ArgumentParser(description=DESCRIPTION, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--bin", type=Path, required=True, metavar="FILE", help="the meshgate program, with meshctl beside it")
-    parser.add_argument("--short", action="store_true", help="fewer requests and sequences, for CI")
+    parser.add_argument("--short", action="store_true", help="fewer requests and sequences")
     parser.add_argument("--only", choices=PARTS, help="run one part")
     parser.add_argument("--seed", type=int, default=0, help="the seed of the first sequence (default: 0)")
     parser.add_argument("--sequences", type=int, metavar="COUNT", help="how many sequences to run (default: 400, or 40 with --short)")
