@@ -5,6 +5,7 @@ import resource
 import select
 import shutil
 import socket
+import stat
 import subprocess
 from pathlib import Path
 from typing import BinaryIO
@@ -40,6 +41,19 @@ def install_modules(job: Job) -> None:
         link(Path("/sbin", name), Path(job.kernel, "bin/kmod"))
     for file in job.missing_modules:
         Path(file).unlink(missing_ok=True)
+
+
+def create_static_devices() -> None:
+    """Opening one of these devices, such as /dev/loop-control, makes the kernel load its module."""
+    for line in Path("/lib/modules", os.uname().release, "modules.devname").read_text().splitlines():
+        if line.startswith("#"):
+            continue
+        _module, name, device = line.split()
+        path = Path("/dev", name)
+        if not path.exists():
+            path.parent.mkdir(exist_ok=True)
+            kind = stat.S_IFCHR if device[0] == "c" else stat.S_IFBLK
+            os.mknod(path, kind | 0o600, os.makedev(*map(int, device[1:].split(":"))))
 
 
 def prepare_system() -> None:
@@ -112,6 +126,7 @@ def main() -> None:
     os.environ.clear()
     os.environ.update(job.environment)
     install_modules(job)
+    create_static_devices()
     prepare_system()
     separate_lab_cache()
     cgroup.prepare_roles(CGROUPS / "chaos", job.memory_limits)
